@@ -88,6 +88,12 @@ pub fn run_daemonizing(command: &mut Command) -> io::Result<Output> {
     Ok(Output { status, stdout: read(stdout)?, stderr: read(stderr)? })
 }
 
+/// The path of a program that is installed beside this one. After an upgrade the path of the running program ends in
+/// ` (deleted)`, which this replaces too.
+pub fn sibling(name: &str) -> std::path::PathBuf {
+    std::env::current_exe().unwrap_or_else(|_| "/usr/bin/hostd".into()).with_file_name(name)
+}
+
 /// A standard input with this content. Unlike a pipe, it cannot block the caller.
 pub fn input(content: &[u8]) -> io::Result<Stdio> {
     let mut file = memory_file()?;

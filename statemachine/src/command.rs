@@ -19,6 +19,7 @@ mod storage;
 mod traffic;
 mod users;
 mod vm_change;
+mod vm_import;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ use crate::state::{
     PowerOutcome, Principal, Probe, RunStrategy, Scope, Sealed, StopMode, TokenPurpose, UserRole, VmSpec, Webhook,
 };
 
-pub use audit::{AuditRecord, GuestOperation};
+pub use audit::{AuditRecord, EventSeverity, ExternalEvent, GuestOperation};
 pub use auth::{AccountAction, AuthCommand, CodeCheck};
 pub use backup::{
     BackupCommand, BackupReport, DrillReport, ObjectRestoreOrder, RepositoryChange, RestoreOrder, RestoreTarget,
@@ -58,6 +59,7 @@ pub use storage::{CloneSource, DiskOrigin, DomainChange, NewDisk, StorageCommand
 pub use traffic::{NicPolicyChange, TrafficCommand};
 pub use users::{AuthProof, DirectoryStatus, UserChange};
 pub use vm_change::{Level8Change, MachineChange, VmChange, VmSpecChange};
+pub use vm_import::VmImportCommand;
 
 /// Identifies a host's report by boot id and a counter that increases within that boot; `decide` drops older reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -672,6 +674,7 @@ pub enum Command {
         boot: BootId,
         capabilities: Vec<crate::state::HostCapability>,
     },
+    VmImport(Box<VmImportCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -547,7 +547,8 @@ events! {
     /// The guest has these cloud-init settings and this unattend file until it stops, whatever its definition has.
     /// `names_nics` selects the seed format that names the NICs.
     310 VmRunOnceInitialized level 13
-        { vm: VmId, first_boot: Option<Box<crate::state::FirstBoot>>, names_nics: bool, unattend: String }
+        { vm: VmId, first_boot: Option<Box<crate::state::FirstBoot>>, names_nics: bool, unattend: String,
+          extras: Box<crate::state::FirstBootExtras> }
 
     /// A project was created or changed.
     320 ProjectDefined level 13 { project: ProjectId, definition: Project }
@@ -583,6 +584,8 @@ events! {
     390 GuestAccessRequested level 13 { vm: VmId, operation: GuestOperation, guest_user: Option<String> }
     /// The disk gets its content from a backup, so a storage domain may have another disk with its ID.
     391 DiskRecreated level 13 { disk: DiskId }
+    /// A job may write to the disk's top from now on, so the content counts as changed however the job ends.
+    440 DiskOverwriteBegan level 13 { disk: DiskId }
     392 RepositoryConfigured level 13 { name: String, settings: crate::backup::RepositorySettings }
     /// Follows the order of the task.
     393 BackupTaskOptionSet level 13 { task: Seq, option: crate::backup::BackupTaskOption }
@@ -636,6 +639,27 @@ events! {
     432 FurtherAddressesChanged level 13 { vm: VmId, nic: String, network: String, #[schema(value_type = Vec<String>)] ranges: Vec<ipnet::Ipv4Net> }
     /// A NIC of a running or suspended guest has moved to another network, profile or fixed address.
     433 NicNetworkChanged level 13 { vm: VmId, nic: String, network: String, profile: String, #[schema(value_type = Option<String>)] ip: Option<Ipv4Addr> }
+    /// Another program has written a message to the log. `origin` is the name that it gave.
+    455 ExternalEventRecorded level 13 {
+        origin: String,
+        custom_id: Option<i32>,
+        severity: crate::command::EventSeverity,
+        message: String,
+        vm: Option<VmId>,
+        host: Option<HostId>,
+        cluster: Option<ClusterId>,
+        data_center: Option<DataCenterId>,
+        domain: Option<DomainId>,
+        template: Option<TemplateId>,
+    }
+    /// The import record of a VM was created, or has another phase or name.
+    450 VmImportChanged level 13 { vm: VmId, record: crate::state::VmImportRecord }
+    /// The importer has updated its record within a phase. `progress` is always empty in the API.
+    451 VmImportProgressed level 13 { vm: VmId, revision: u64, progress: String, summary: String }
+    /// The import record of a VM was deleted in the phase `phase`.
+    452 VmImportRemoved level 13 { vm: VmId, name: String, phase: crate::state::VmImportPhase }
+    /// A host runs a step of `quorate import` for the actor, as the user `source_user` of the source.
+    453 SiteImportRunRequested level 13 { source: String, source_user: String, step: String }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -821,6 +845,7 @@ impl Event {
             Event::DiskDefined(e) => vec![format!("disk/{}", e.disk)],
             Event::DiskRemoved(e) => vec![format!("disk/{}", e.disk)],
             Event::DiskRecreated(e) => vec![format!("disk/{}", e.disk)],
+            Event::DiskOverwriteBegan(e) => vec![format!("disk/{}", e.disk)],
             Event::VolumeDefined(e) => vec![format!("volume/{}", e.volume)],
             Event::VolumeRemoved(e) => vec![format!("volume/{}", e.volume)],
             Event::SnapshotDefined(e) => vec![vm(&e.vm)],
@@ -869,6 +894,17 @@ impl Event {
             Event::NicPolicyChanged(e) => vec![vm(&e.vm)],
             Event::NicCaptureStarted(e) => vec![vm(&e.vm)],
             Event::GuestAccessRequested(e) => vec![vm(&e.vm)],
+            Event::ExternalEventRecorded(e) => [
+                e.vm.as_ref().map(vm),
+                e.host.as_ref().map(host),
+                e.cluster.as_ref().map(cluster),
+                e.data_center.map(|id| format!("data_center/{id}")),
+                e.domain.as_ref().map(domain),
+                e.template.map(|id| format!("template/{id}")),
+            ]
+            .into_iter()
+            .flatten()
+            .collect(),
             Event::HostNetworkChangeRequested(e) => vec![host(&e.host)],
             Event::HostNetworkChangeAdvanced(e) => vec![host(&e.host)],
             Event::HostNetworkChangeEnded(e) => vec![host(&e.host)],
@@ -921,6 +957,10 @@ impl Event {
             Event::ReplicaChanged(e) => vec![vm(&e.vm)],
             Event::ReplicaRemoved(e) => vec![vm(&e.vm)],
             Event::ClaimsChecked(e) => vec![repository(&e.repository)],
+            Event::VmImportChanged(e) => vec![vm(&e.vm)],
+            Event::VmImportProgressed(e) => vec![vm(&e.vm)],
+            Event::VmImportRemoved(e) => vec![vm(&e.vm)],
+            Event::SiteImportRunRequested(_) => Vec::new(),
             Event::VmFailedOver(e) => vec![vm(&e.vm), repository(&e.repository)],
             Event::RepositoryDefined(e) => vec![repository(&e.name)],
             Event::RepositoryRemoved(e) => vec![repository(&e.name)],

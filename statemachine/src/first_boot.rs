@@ -1,18 +1,19 @@
 //! Builds the cloud-init seed from a VM's cloud-init settings ([`FirstBoot`]).
 //!
-//! [`tidied`] normalizes user input. [`seed()`] is used both to validate the settings and to build the seed disk, so
-//! stored settings always produce a seed.
+//! [`tidied`] normalizes user input. [`seed_image`] repeats the validation of the settings, so stored settings always
+//! produce a seed. [`unattend_file`] is the equivalent for Windows.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
-use seed::{Addresses, Seed};
+use seed::sysprep::{self, SysprepValues};
+use seed::{Addresses, Seed, SeedExtras};
 use thiserror::Error;
 
 use crate::ids::VmId;
 use crate::names;
 use crate::reasons;
-use crate::state::{FirstBoot, FirstUser, Interface, Nic, VmSpec};
+use crate::state::{FirstBoot, FirstUser, GuestSecret, Interface, Nic, VmSpec};
 
 const _: () = assert!(FirstBoot::MAX_KEYS == Seed::MAX_SSH_KEYS && FirstBoot::MAX_KEY_BYTES == Seed::MAX_SSH_KEY);
 
@@ -58,14 +59,102 @@ pub fn tidied(first_boot: &FirstBoot, vm: &str, nics: &[Nic]) -> Result<FirstBoo
     }
     match nics {
         _ if tidy.dns.is_empty() || !tidy.interfaces.is_empty() => {}
+        // The name servers wait for the first NIC.
+        [] => {}
         [only] => tidy.interfaces.push(Interface { nic: only.id.clone(), addresses: Vec::new(), gateway: None }),
         _ => return Err(FirstBootError::DnsWithoutCard),
     }
     Ok(tidy)
 }
 
-/// Builds and validates the seed.
+/// The decrypted secrets of a VM. An empty value is not set.
+#[derive(Default)]
+pub struct PlainSecrets {
+    pub password: String,
+    /// The password in the format of `/etc/shadow`.
+    pub password_hash: String,
+    pub product_key: String,
+    pub domain_password: String,
+}
+
+/// Checks a secret before it is encrypted. `field` is its name.
+pub fn check_secret(field: &str, text: &str) -> Result<(), String> {
+    match text.len() <= GuestSecret::MAX_BYTES && sysprep::is_valid_value(text) {
+        true => Ok(()),
+        false => Err(reasons::first_boot_value_invalid(&field, &GuestSecret::MAX_BYTES)),
+    }
+}
+
+/// The text of the guest's unattend file, if it has one.
+pub fn unattend_file(spec: &VmSpec, secrets: &PlainSecrets) -> Option<String> {
+    let settings = &spec.sysprep;
+    let values = SysprepValues {
+        computer_name: &settings.computer_name,
+        user: &settings.user,
+        password: &secrets.password,
+        product_key: &secrets.product_key,
+        domain: &settings.domain,
+        domain_user: &settings.domain_user,
+        domain_password: &secrets.domain_password,
+        organizational_unit: &settings.organizational_unit,
+        organization: &settings.organization,
+        time_zone: &settings.time_zone,
+        input_locale: &settings.input_locale,
+        system_locale: &settings.system_locale,
+        ui_language: &settings.ui_language,
+        user_locale: &settings.user_locale,
+    };
+    match (settings.is_set(), spec.unattend.is_empty()) {
+        (true, true) => Some(values.generated()),
+        (true, false) => Some(values.substituted(&spec.unattend)),
+        (false, true) => None,
+        (false, false) => Some(spec.unattend.clone()),
+    }
+}
+
+/// Builds the seed disk for `first_boot` and the other settings of `spec`.
+pub fn seed_image(
+    first_boot: &FirstBoot,
+    vm: VmId,
+    spec: &VmSpec,
+    secrets: &PlainSecrets,
+) -> Result<Vec<u8>, FirstBootError> {
+    let extras = extras_of(first_boot, vm, spec, &secrets.password_hash);
+    let seed = checked_seed(first_boot, vm, &spec.nics, &extras)?;
+    let seed = Seed { instance_id: spec.instance_id_of(vm).to_string(), ..seed };
+    extras.image(form(spec), &seed).map_err(|error| FirstBootError::Seed { why: error.to_string() })
+}
+
+/// Checks that [`seed_image`] will succeed.
+pub(crate) fn check(first_boot: &FirstBoot, spec: &VmSpec) -> Result<(), FirstBootError> {
+    // Any VM id works here, because it only determines the MAC addresses. So does any hash.
+    let vm = VmId::default();
+    checked_seed(first_boot, vm, &spec.nics, &extras_of(first_boot, vm, spec, "")).map(drop)
+}
+
+fn extras_of(first_boot: &FirstBoot, vm: VmId, spec: &VmSpec, password_hash: &str) -> SeedExtras {
+    let macs_with = |method: &str| -> Vec<_> {
+        let interfaces = first_boot.interfaces.iter().filter(|it| it.addresses.iter().any(|it| it == method));
+        interfaces.map(|interface| nic_of(interface, &spec.nics).mac_of(vm)).collect()
+    };
+    let mut extras = SeedExtras::default();
+    extras.password_hash = spec.password.is_set().then(|| password_hash.to_owned());
+    extras.dns_search.clone_from(&spec.dns_search);
+    (extras.dhcp6, extras.slaac) = (macs_with(Interface::DHCP6), macs_with(Interface::SLAAC));
+    extras
+}
+
+/// An unplugged NIC is still listed on the guest's seed disk.
+fn nic_of(interface: &Interface, nics: &[Nic]) -> Nic {
+    nics.iter().find(|nic| nic.id == interface.nic).cloned().unwrap_or_else(|| Nic::new(&interface.nic, ""))
+}
+
+/// Builds and validates the seed of settings that need nothing from feature level 13.
 pub fn seed(first_boot: &FirstBoot, vm: VmId, nics: &[Nic]) -> Result<Seed, FirstBootError> {
+    checked_seed(first_boot, vm, nics, &SeedExtras::default())
+}
+
+fn checked_seed(first_boot: &FirstBoot, vm: VmId, nics: &[Nic], extras: &SeedExtras) -> Result<Seed, FirstBootError> {
     let dns = parsed("name server", &first_boot.dns, reasons::EXPECTED_NAME_SERVER)?;
     let mut entries: Vec<(&str, seed::Interface)> = Vec::with_capacity(first_boot.interfaces.len());
     for interface in &first_boot.interfaces {
@@ -86,7 +175,7 @@ pub fn seed(first_boot: &FirstBoot, vm: VmId, nics: &[Nic]) -> Result<Seed, Firs
         network: entries.iter().map(|(_, entry)| entry.clone()).collect(),
         user_data: first_boot.user_data.clone(),
     };
-    match seed.check() {
+    match extras.check(&seed) {
         Ok(()) => Ok(seed),
         // Users know NICs by id, not by MAC address.
         Err(error) => Err(FirstBootError::Seed {
@@ -110,8 +199,26 @@ fn is_blank(character: char) -> bool {
     character.is_whitespace() || character == '\u{feff}'
 }
 
-/// `dhcp` in a list of static addresses becomes a separate entry.
+/// The methods for IPv6 become a separate entry, which a copy of the VM keeps.
 fn normalized_interface(interface: &Interface) -> Vec<Interface> {
+    let method =
+        |address: &String| Some(address.trim().to_ascii_lowercase()).filter(|it| Interface::is_ipv6_method(it));
+    let methods: Vec<String> = interface.addresses.iter().filter_map(method).collect();
+    let addresses = interface.addresses.iter().filter(|address| method(address).is_none()).cloned().collect();
+    let rest = Interface { addresses, ..interface.clone() };
+    let mut entries = split_dhcp(&rest);
+    if !methods.is_empty() {
+        let (nic, gateway) = match rest.addresses.is_empty() {
+            true => entries.pop().map(|entry| (entry.nic, entry.gateway)).unwrap_or_default(),
+            false => (rest.nic.trim().to_owned(), None),
+        };
+        entries.push(Interface { nic, addresses: methods, gateway });
+    }
+    entries
+}
+
+/// `dhcp` in a list of static addresses becomes a separate entry.
+fn split_dhcp(interface: &Interface) -> Vec<Interface> {
     let (by_dhcp, fixed): (Vec<&str>, Vec<&str>) = interface
         .addresses
         .iter()
@@ -136,10 +243,9 @@ fn seed_interface(
     nics: &[Nic],
     dns: &[IpAddr],
 ) -> Result<seed::Interface, FirstBootError> {
-    // An unplugged NIC is still listed on the guest's seed disk.
-    let gone = || Nic::new(&interface.nic, "");
-    let nic = nics.iter().find(|nic| nic.id == interface.nic).cloned().unwrap_or_else(gone);
-    let addresses: Vec<IpNet> = parsed("address", &interface.addresses, reasons::EXPECTED_INTERFACE_ADDRESS)?;
+    let nic = nic_of(interface, nics);
+    let fixed: Vec<String> = interface.addresses.iter().filter(|it| !Interface::is_ipv6_method(it)).cloned().collect();
+    let addresses: Vec<IpNet> = parsed("address", &fixed, reasons::EXPECTED_INTERFACE_ADDRESS)?;
     let gateway =
         interface.gateway.as_ref().map(|text| parse("gateway", text, reasons::EXPECTED_GATEWAY)).transpose()?;
     let (gateway4, gateway6) = match gateway {
@@ -149,7 +255,7 @@ fn seed_interface(
     };
     Ok(seed::Interface {
         mac: nic.mac_of(vm),
-        addresses: if addresses.is_empty() { Addresses::Dhcp } else { Addresses::Static(addresses) },
+        addresses: if interface.addresses.is_empty() { Addresses::Dhcp } else { Addresses::Static(addresses) },
         gateway4,
         gateway6,
         dns: dns.to_vec(),

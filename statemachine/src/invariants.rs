@@ -94,12 +94,23 @@ pub fn check(state: &State) -> Vec<Violation> {
     check_devices(state, &mut found);
     check_users(state, &mut found);
     check_addresses(state, &mut found);
+    check_imports(state, &mut found);
     check_owners(state, &mut found);
     // A missing owner would be reported twice.
     if found.is_empty() {
         found.extend(references::violations(state).map(|what| violation("E2", what)));
     }
     found
+}
+
+/// R2 across products: a VM that may run on the source of its import neither runs here nor is about to.
+fn check_imports(state: &State, found: &mut Vec<Violation>) {
+    for (id, _) in state.vm_imports.iter().filter(|(_, record)| record.phase.is_held()) {
+        let is_active = |vm: &Vm| vm.permit.is_some() || vm.desired == crate::state::Desired::Running;
+        if state.vms.get(id).is_some_and(is_active) || state.suspensions.contains(id) {
+            found.push(violation("R2", format!("VM {id} is held by its import, but runs, starts or is suspended")));
+        }
+    }
 }
 
 /// No entry outlives an owner that `maps!` names for it.

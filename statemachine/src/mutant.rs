@@ -146,6 +146,8 @@ pub enum SiteMutant {
     RouterSpansProjects,
     /// Two networks of one project can overlap.
     OverlapWithinProject,
+    /// The rollback of an import begins while the guest runs.
+    ImportSkipsStopCheck,
 }
 
 impl SiteMutant {

@@ -20,7 +20,7 @@ pub struct FirstBoot {
     /// Name servers, as IP addresses.
     pub dns: Vec<String>,
     /// User data, at most 16 KiB: `#cloud-config`, a script that starts with `#!`, a MIME message, or any other format
-    /// that cloud-init detects by its first line.
+    /// that cloud-init detects by its first line. From feature level 13, also an Ignition config.
     pub user_data: Option<String>,
 }
 
@@ -54,14 +54,40 @@ pub struct FirstUser {
 pub struct Interface {
     /// The NIC's ID in the definition.
     pub nic: String,
-    /// Addresses such as `192.0.2.5/24`, or `dhcp`. Empty means DHCP.
+    /// Addresses such as `192.0.2.5/24`, or `dhcp`. Empty means DHCP. From feature level 13, also `dhcp6` and `slaac`.
     #[serde(default)]
     pub addresses: Vec<String>,
     #[serde(default)]
     pub gateway: Option<String>,
 }
 
+impl Interface {
+    /// In `addresses`: DHCPv6.
+    pub const DHCP6: &str = "dhcp6";
+    /// In `addresses`: IPv6 addresses from router advertisements.
+    pub const SLAAC: &str = "slaac";
+
+    /// Whether an element of `addresses` is [`Interface::DHCP6`] or [`Interface::SLAAC`].
+    pub fn is_ipv6_method(address: &str) -> bool {
+        [Interface::DHCP6, Interface::SLAAC].contains(&address)
+    }
+}
+
 impl FirstBoot {
+    /// The level from which all hosts build seeds with Ignition, automatic IPv6 and the variables of unattend files.
+    pub const EXTRAS_LEVEL: u32 = 13;
+
+    /// Whether the user data is an Ignition config.
+    pub fn is_ignition(&self) -> bool {
+        self.user_data.as_ref().is_some_and(|text| text.starts_with('{'))
+    }
+
+    /// Every release can decode these settings, but not build their seed.
+    pub(crate) fn feature_level(&self) -> u32 {
+        let has_method = self.interfaces.iter().flat_map(|it| &it.addresses).any(|it| Interface::is_ipv6_method(it));
+        if has_method || self.is_ignition() { FirstBoot::EXTRAS_LEVEL } else { 1 }
+    }
+
     /// Whether all settings are empty, so that the VM gets no seed.
     pub fn is_unset(&self) -> bool {
         let FirstBoot { host_name, user, interfaces, dns, user_data } = self;

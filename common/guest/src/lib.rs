@@ -22,8 +22,10 @@ mod nic;
 mod nic_policy;
 mod numa;
 mod resize;
+mod secret;
 mod smbios;
 mod spec;
+mod sysprep;
 mod tagged;
 
 pub use action::{OnPanic, OnWatchdog};
@@ -39,8 +41,10 @@ pub use nic::{Nic, NicModel};
 pub use nic_policy::NicPolicy;
 pub use numa::CpuPolicy;
 pub use resize::{HotplugBlocker, HotplugResources};
+pub use secret::GuestSecret;
 pub use smbios::Smbios;
 pub use spec::*;
+pub use sysprep::Sysprep;
 pub use tagged::TAGGED_FIELDS_LEVEL;
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

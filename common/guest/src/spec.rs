@@ -6,8 +6,8 @@ use utoipa::ToSchema;
 use crate::layout::Layout;
 use crate::tagged::tagged_fields;
 use crate::{
-    Cpu, CpuPolicy, Disk, FirstBoot, HostDeviceRequest, HotplugResources, MachineType, MemoryPages, MigrationPolicy,
-    Nic, OnPanic, OnWatchdog, OsKind, ReleaseClass, Smbios, VmId, Volume, is_default,
+    Cpu, CpuPolicy, Disk, FirstBoot, GuestSecret, HostDeviceRequest, HotplugResources, MachineType, MemoryPages,
+    MigrationPolicy, Nic, OnPanic, OnWatchdog, OsKind, ReleaseClass, Smbios, Sysprep, VmId, Volume, is_default,
 };
 
 /// The definition of a VM. It is copied into the permit when the VM starts. The default is empty and not valid for a
@@ -115,6 +115,24 @@ pub struct VmSpec {
     /// the VM's ID.
     #[serde(default, skip_serializing_if = "is_default")]
     pub instance_id: VmId,
+    /// The DNS search domains for cloud-init. Omitted from JSON if there are none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub dns_search: Vec<String>,
+    /// The settings for a sysprepped Windows image. Omitted from JSON if there are none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sysprep: Box<Sysprep>,
+    /// `******` if the guest gets a password at its first boot, and otherwise omitted from JSON.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schema(value_type = String, example = "******")]
+    pub password: GuestSecret,
+    /// `******` if Windows gets a product key, and otherwise omitted from JSON.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schema(value_type = String, example = "******")]
+    pub product_key: GuestSecret,
+    /// `******` if the user for the domain join has a password, and otherwise omitted from JSON.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schema(value_type = String, example = "******")]
+    pub domain_password: GuestSecret,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) test_flag: bool,
@@ -142,6 +160,11 @@ tagged_fields! {
     10 => usb_devices: Vec<HostDeviceRequest>, level 13;
     11 => clipboard: bool, level 13;
     12 => instance_id: VmId, level 13;
+    13 => dns_search: Vec<String>, level 13;
+    14 => sysprep: Box<Sysprep>, level 13;
+    15 => password: GuestSecret, level 13;
+    16 => product_key: GuestSecret, level 13;
+    17 => domain_password: GuestSecret, level 13;
     #[cfg(test)] 200 => test_flag: bool, level 104;
     #[cfg(test)] 201 => test_text: String, level 103;
 }
@@ -232,6 +255,7 @@ impl VmSpec {
     pub fn feature_level(&self) -> u32 {
         let devices = self.disks.iter().map(Disk::feature_level).chain(self.nics.iter().map(Nic::feature_level));
         let machine = self.machine.feature_level().max(self.cpu.model.feature_level());
-        devices.fold(Layout::of(self).feature_level().max(machine), u32::max)
+        let first_boot = self.first_boot.as_ref().map_or(1, FirstBoot::feature_level);
+        devices.fold(Layout::of(self).feature_level().max(machine).max(first_boot), u32::max)
     }
 }

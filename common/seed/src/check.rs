@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use crate::error::KeyFault;
-use crate::{Seed, SeedError, User, network, user_data};
+use crate::{Seed, SeedError, SeedExtras, User, network, user_data};
 
 /// The key types that `sshd` accepts in `authorized_keys`. OpenSSH rejects DSA.
 pub(crate) const KEY_KINDS: [&str; 7] = [
@@ -19,16 +19,25 @@ pub(crate) const KEY_KINDS: [&str; 7] = [
 ];
 
 pub fn check(seed: &Seed) -> Result<(), SeedError> {
+    settings(seed, &SeedExtras::default())?;
+    user_data_of(seed)
+}
+
+/// Everything except the user data.
+pub fn settings(seed: &Seed, extras: &SeedExtras) -> Result<(), SeedError> {
     instance_id(&seed.instance_id)?;
     host_name(&seed.host_name)?;
     if let Some(user) = &seed.user {
         check_user(user)?;
         // User data may give the user a password, or fetch its keys.
-        if user.ssh_keys.is_empty() && seed.user_data.is_none() {
+        if user.ssh_keys.is_empty() && seed.user_data.is_none() && extras.password_hash.is_none() {
             return Err(SeedError::UserWithoutKey { user: user.name.clone() });
         }
     }
-    network::check(&seed.network)?;
+    network::check(&seed.network, extras)
+}
+
+pub fn user_data_of(seed: &Seed) -> Result<(), SeedError> {
     seed.user_data.as_deref().map_or(Ok(()), user_data::check)
 }
 

@@ -7,7 +7,9 @@ use fatfs::{Date, DateTime, FatType, FileSystem, FormatVolumeOptions, FsOptions,
 use crate::Seed;
 use crate::documents::Document;
 
-const LABEL: [u8; 11] = *b"CIDATA     ";
+pub const NOCLOUD: [u8; 11] = *b"CIDATA     ";
+/// In lower case, as OpenStack writes it.
+pub const CONFIG_DRIVE: [u8; 11] = *b"config-2   ";
 /// `CIDA`. The same for every seed, because guests identify the disk by its label.
 const VOLUME_ID: u32 = 0x4349_4441;
 
@@ -28,7 +30,7 @@ impl TimeProvider for NoTime {
 }
 
 /// Sets every parameter explicitly: the library's defaults may change between versions, and the bytes must not.
-pub fn image(documents: &[Document]) -> io::Result<Vec<u8>> {
+pub fn image(label: [u8; 11], documents: &[Document]) -> io::Result<Vec<u8>> {
     let mut disk = Cursor::new(vec![0; Seed::IMAGE_BYTES]);
     let layout = FormatVolumeOptions::new()
         .fat_type(FatType::Fat12)
@@ -42,15 +44,35 @@ pub fn image(documents: &[Document]) -> io::Result<Vec<u8>> {
         .heads(64)
         .drive_num(0x80)
         .volume_id(VOLUME_ID)
-        .volume_label(LABEL);
+        .volume_label(label);
     fatfs::format_volume(&mut disk, layout)?;
     let files = FileSystem::new(&mut disk, FsOptions::new().time_provider(&NO_TIME).update_accessed_date(false))?;
     for document in documents {
+        for (end, _) in document.name.match_indices('/') {
+            // Opens the directory if it exists.
+            files.root_dir().create_dir(&document.name[..end])?;
+        }
         let mut file = files.root_dir().create_file(document.name)?;
         file.write_all(&document.content)?;
         // Dropping the file would also flush it, but ignore errors.
         file.flush()?;
     }
     files.unmount()?;
-    Ok(disk.into_inner())
+    let mut image = disk.into_inner();
+    if label == CONFIG_DRIVE {
+        image.chunks_exact_mut(512).for_each(repair_dot_entries);
+    }
+    Ok(image)
+}
+
+/// fatfs writes a long name before `.` and `..`, which must be the first two entries of a directory. No JSON file looks
+/// like a directory, because the attribute is a control character.
+fn repair_dot_entries(sector: &mut [u8]) {
+    const ENTRY: usize = 32;
+    const DELETED: u8 = 0xe5;
+    if sector[ENTRY..].starts_with(b".          \x10") && sector[3 * ENTRY..].starts_with(b"..         \x10") {
+        sector.copy_within(ENTRY..2 * ENTRY, 0);
+        sector.copy_within(3 * ENTRY..4 * ENTRY, ENTRY);
+        (sector[2 * ENTRY], sector[3 * ENTRY]) = (DELETED, DELETED);
+    }
 }

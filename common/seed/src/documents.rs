@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `meta-data` | instance ID and hostname | always |
 //! | `user-data` | the owner's user data, unchanged | always; an empty `#cloud-config` if there is none |
-//! | `vendor-data` | the user and SSH keys | with a user |
+//! | `vendor-data` | the user, SSH keys and the password's hash | with a user or a password |
 //! | `network-config` | version 2; NICs matched by MAC address, and named in the later [`Form`] | with NICs |
 //!
 //! Generated settings go into vendor-data, never into the owner's file. cloud-init applies both, and user data wins on
@@ -21,25 +21,26 @@ use ipnet::IpNet;
 use serde::Serialize;
 
 use crate::network::is_on_link;
-use crate::{Form, Interface, Seed, User};
+use crate::{Form, Interface, Seed, SeedExtras, User};
 
 pub struct Document {
     pub name: &'static str,
     pub content: Vec<u8>,
 }
 
-pub fn of(seed: &Seed, form: Form) -> serde_json::Result<Vec<Document>> {
+pub fn of(seed: &Seed, extras: &SeedExtras, form: Form) -> serde_json::Result<Vec<Document>> {
     let meta_data = MetaData { instance_id: &seed.instance_id, local_hostname: &seed.host_name };
     let user_data = seed.user_data.as_deref().unwrap_or("#cloud-config\n{}\n");
     let mut documents = vec![
         document("meta-data", "", &meta_data)?,
         Document { name: "user-data", content: user_data.as_bytes().to_vec() },
     ];
-    if let Some(user) = &seed.user {
-        documents.push(document("vendor-data", "#cloud-config\n", &VendorData { users: [user.into()] })?);
+    if seed.user.is_some() || extras.password_hash.is_some() {
+        let vendor_data = VendorData::of(seed.user.as_ref(), extras.password_hash.as_deref());
+        documents.push(document("vendor-data", "#cloud-config\n", &vendor_data)?);
     }
     if !seed.network.is_empty() {
-        documents.push(document("network-config", "", &NetworkConfig::of(&seed.network, form))?);
+        documents.push(document("network-config", "", &NetworkConfig::of(&seed.network, extras, form))?);
     }
     Ok(documents)
 }
@@ -59,10 +60,49 @@ struct MetaData<'a> {
     local_hostname: &'a str,
 }
 
-/// A list of users without `default` replaces the image's own default user.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct VendorData<'a> {
-    users: [UserEntry<'a>; 1],
+    /// A list of users without `default` replaces the image's own default user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    users: Option<[UserEntry<'a>; 1]>,
+    /// For the default user, whom the user data may rename.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    password: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    chpasswd: Option<Expiry>,
+    /// Settings of the default user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<Password<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ssh_pwauth: Option<bool>,
+}
+
+#[derive(Serialize)]
+struct Expiry {
+    expire: bool,
+}
+
+#[derive(Serialize)]
+struct Password<'a> {
+    hashed_passwd: &'a str,
+    lock_passwd: bool,
+}
+
+impl<'a> VendorData<'a> {
+    /// These forms work in every cloud-init, whereas `chpasswd.users` needs 22.3 and `chpasswd.list` is deprecated.
+    fn of(user: Option<&'a User>, hash: Option<&'a str>) -> Self {
+        let data = VendorData { ssh_pwauth: hash.map(|_| true), ..VendorData::default() };
+        let password = hash.map(|hashed_passwd| Password { hashed_passwd, lock_passwd: false });
+        // cloud-init takes any other hash in `password` for plain text.
+        let is_recognized = |hash: &str| ["$1$", "$2a$", "$2y$", "$5$", "$6$"].iter().any(|id| hash.starts_with(id));
+        match user {
+            Some(user) => VendorData { users: Some([UserEntry { password, ..user.into() }]), ..data },
+            None if hash.is_some_and(is_recognized) => {
+                VendorData { password: hash, chpasswd: Some(Expiry { expire: false }), ..data }
+            }
+            None => VendorData { user: password, ..data },
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -71,12 +111,14 @@ struct UserEntry<'a> {
     ssh_authorized_keys: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     sudo: Option<&'static str>,
+    #[serde(flatten)]
+    password: Option<Password<'a>>,
 }
 
 impl<'a> From<&'a User> for UserEntry<'a> {
     fn from(user: &'a User) -> Self {
         let sudo = user.sudo.then_some("ALL=(ALL) NOPASSWD:ALL");
-        UserEntry { name: &user.name, ssh_authorized_keys: &user.ssh_keys, sudo }
+        UserEntry { name: &user.name, ssh_authorized_keys: &user.ssh_keys, sudo, password: None }
     }
 }
 
@@ -87,11 +129,15 @@ struct NetworkConfig<'a> {
 }
 
 impl<'a> NetworkConfig<'a> {
-    fn of(interfaces: &'a [Interface], form: Form) -> Self {
+    fn of(interfaces: &'a [Interface], extras: &'a SeedExtras, form: Form) -> Self {
         let ethernet = |(number, interface): (usize, &'a Interface)| {
             let name = format!("nic{number}");
             let set_name = (form == Form::NamedCards).then(|| name.clone());
-            (name, Ethernet { set_name, ..interface.into() })
+            let dhcp6 = extras.dhcp6.contains(&interface.mac).then_some(true);
+            let accept_ra = extras.slaac.contains(&interface.mac).then_some(true);
+            let (addresses, search) = (&interface.dns[..], &extras.dns_search[..]);
+            let nameservers = (addresses.len() + search.len() > 0).then_some(NameServers { addresses, search });
+            (name, Ethernet { set_name, dhcp6, accept_ra, nameservers, ..interface.into() })
         };
         NetworkConfig { version: 2, ethernets: interfaces.iter().enumerate().map(ethernet).collect() }
     }
@@ -104,6 +150,10 @@ struct Ethernet<'a> {
     set_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     dhcp4: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dhcp6: Option<bool>,
+    #[serde(rename = "accept-ra", skip_serializing_if = "Option::is_none")]
+    accept_ra: Option<bool>,
     #[serde(skip_serializing_if = "<[IpNet]>::is_empty")]
     addresses: &'a [IpNet],
     // netplan prefers routes and prints a warning, but cloud-init 22.4 (Debian 12) misreads a route to `::/0` as
@@ -134,7 +184,10 @@ struct Match {
 
 #[derive(Serialize)]
 struct NameServers<'a> {
+    #[serde(skip_serializing_if = "<[IpAddr]>::is_empty")]
     addresses: &'a [IpAddr],
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    search: &'a [String],
 }
 
 impl<'a> From<&'a Interface> for Ethernet<'a> {
@@ -144,16 +197,17 @@ impl<'a> From<&'a Interface> for Ethernet<'a> {
         let far4 = interface.gateway4.map(IpAddr::V4).filter(|gateway| is_far(*gateway));
         let far6 = interface.gateway6.map(IpAddr::V6).filter(|gateway| is_far(*gateway));
         let route = |to, via: Option<IpAddr>| via.map(|via| Route { to, via, on_link: true });
-        let dns = &interface.dns[..];
         Ethernet {
             r#match: Match { macaddress: interface.mac.to_string() },
             set_name: None,
             dhcp4: interface.addresses.by_dhcp().then_some(true),
+            dhcp6: None,
+            accept_ra: None,
             addresses,
             gateway4: interface.gateway4.filter(|_| far4.is_none()),
             gateway6: interface.gateway6.filter(|_| far6.is_none()),
             routes: [route("0.0.0.0/0", far4), route("::/0", far6)].into_iter().flatten().collect(),
-            nameservers: (!dns.is_empty()).then_some(NameServers { addresses: dns }),
+            nameservers: None,
         }
     }
 }

@@ -7,7 +7,8 @@
 //! So nothing here depends on the time, random numbers or hash map order, and `tests/golden.rs` pins the digests. The
 //! guest remembers [`Seed::instance_id`], and runs cloud-init again if it changes.
 //!
-//! [`unattend`] builds the equivalent for Windows: a CD-ROM with an answer file.
+//! [`SeedExtras`] adds a password, search domains and automatic IPv6, and builds a config drive for Ignition.
+//! [`unattend`] builds the equivalent for Windows: a CD-ROM with an answer file, which [`sysprep`] can generate.
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
@@ -16,8 +17,11 @@ mod check;
 mod disk;
 mod documents;
 mod error;
+mod extras;
+mod ignition;
 mod iso;
 mod network;
+pub mod sysprep;
 pub mod unattend;
 mod user_data;
 
@@ -27,6 +31,7 @@ use ipnet::IpNet;
 use pnet_base::MacAddr;
 
 pub use error::SeedError;
+pub use extras::{SeedExtras, SeedExtrasError};
 
 /// The cloud-init settings of a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,6 +147,6 @@ pub fn image(seed: &Seed) -> Result<Vec<u8>, SeedError> {
 
 pub fn image_in(form: Form, seed: &Seed) -> Result<Vec<u8>, SeedError> {
     seed.check()?;
-    let documents = documents::of(seed, form).map_err(|error| SeedError::Image(error.into()))?;
-    disk::image(&documents).map_err(SeedError::Image)
+    let documents = documents::of(seed, &SeedExtras::default(), form);
+    disk::image(disk::NOCLOUD, &documents.map_err(|error| SeedError::Image(error.into()))?).map_err(SeedError::Image)
 }

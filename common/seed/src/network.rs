@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 
-use crate::{Addresses, Interface, Seed, SeedError};
+use crate::{Addresses, Interface, Seed, SeedError, SeedExtras};
 
-pub fn check(interfaces: &[Interface]) -> Result<(), SeedError> {
+pub fn check(interfaces: &[Interface], extras: &SeedExtras) -> Result<(), SeedError> {
     if interfaces.len() > Seed::MAX_INTERFACES {
         return Err(SeedError::TooManyInterfaces { count: interfaces.len() });
     }
@@ -21,7 +21,9 @@ pub fn check(interfaces: &[Interface]) -> Result<(), SeedError> {
             return Err(SeedError::SameMac { mac });
         }
         let networks = match &interface.addresses {
-            Addresses::Static(networks) if networks.is_empty() => return Err(SeedError::NoAddress { mac }),
+            Addresses::Static(networks) if networks.is_empty() && !extras.has_automatic_ipv6(mac) => {
+                return Err(SeedError::NoAddress { mac });
+            }
             addresses => addresses.fixed(),
         };
         addresses(interface, networks)?;

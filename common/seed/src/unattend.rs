@@ -7,7 +7,7 @@ pub const MAX_BYTES: usize = 64 << 10;
 
 /// Windows Setup searches the root of each CD-ROM for the first name. oVirt gives sysprepped images the second.
 const NAMES: [&str; 2] = ["Autounattend.xml", "Unattend.xml"];
-const DECLARATION: &str = r#"<?xml version="1.0" encoding="utf-8"?>"#;
+pub(crate) const DECLARATION: &str = r#"<?xml version="1.0" encoding="utf-8"?>"#;
 
 #[derive(Debug, Error)]
 #[non_exhaustive]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use hostd_api::kernel_status::{KernelStatus, LinkStatus};
 use hostd_api::sample::{CpuTimes, HostSample, NicSample, VcpuSample};
 
 /// Milliseconds in a tick: `USER_HZ` is 100 on every architecture that guests run on.
@@ -29,6 +30,29 @@ pub fn host() -> HostSample {
         memory_pressure_us: pressure("memory"),
         io_pressure_us: pressure("io"),
     }
+}
+
+pub fn status() -> KernelStatus {
+    let read = |file: &str| fs::read_to_string(format!("/proc/{file}")).unwrap_or_default();
+    let (meminfo, sys) = (read("meminfo"), Path::new("/sys/class/net"));
+    let bytes = |name: &str| number_after(&meminfo, name).map(|kib| kib * 1024);
+    let mut status = KernelStatus::default();
+    status.cpu_name =
+        read("cpuinfo").lines().find_map(|line| Some(line.strip_prefix("model name")?.split_once(": ")?.1.to_owned()));
+    status.load_5min = read("loadavg").split(' ').nth(1).and_then(|load| load.parse().ok());
+    (status.memory_buffers_bytes, status.memory_cached_bytes) = (bytes("Buffers:"), bytes("Cached:"));
+    (status.memory_shared_bytes, status.swap_cached_bytes) = (bytes("Shmem:"), bytes("SwapCached:"));
+    status.links = nics_of(sys).into_keys().map(|name| (name.clone(), link(&sys.join(name)))).collect();
+    status
+}
+
+fn link(path: &Path) -> LinkStatus {
+    let number = |file: &str| fs::read_to_string(path.join(file)).ok()?.trim().parse::<u32>().ok();
+    let mut link = LinkStatus::default();
+    // A disabled interface fails the read.
+    link.is_up = number("carrier") == Some(1);
+    link.mtu = number("mtu");
+    link
 }
 
 /// The total and the available memory in bytes, from a file in the format of `/proc/meminfo`. The total excludes the

@@ -174,6 +174,18 @@ pub struct FenceDeviceBody {
     pub order: u8,
 }
 
+/// `PATCH /v1/hosts/{host}/fence-devices/{device}`. Omitted fields and the secrets are unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct FenceDevicePatch {
+    /// Replaces all options. They cannot include a credential, or another address or port of the device.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub options: Option<BTreeMap<String, String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<u8>,
+}
+
 /// Hides the credentials among the options too, because the log has a hash of this output.
 impl std::fmt::Debug for FenceDeviceBody {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -23,6 +23,8 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         StateEntry::Directory(_, directory) => clear(&mut Arc::make_mut(directory).secret),
         StateEntry::Domain(_, domain) => clear(&mut domain.secret),
         StateEntry::Repository(_, it) => clear(it.secret_access_key.iter_mut().chain([&mut it.key])),
+        // It describes the source, so only a site admin reads it.
+        StateEntry::VmImport(_, record) => record.progress.clear(),
         StateEntry::SiteCertificate(_, certificate) => clear([&mut certificate.key]),
         StateEntry::Totp(_, totp) => clear(totp.recovery_codes.iter_mut().chain([&mut totp.secret])),
         // No secrets.
@@ -91,6 +93,7 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         | StateEntry::MemoryPolicy(..)
         | StateEntry::ExplicitGuarantees(..)
         | StateEntry::Annotations(..)
+        | StateEntry::ExternalEventId(..)
         | StateEntry::Project(..)
         | StateEntry::Owner(..)
         | StateEntry::ProjectObject(..)
@@ -141,6 +144,7 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         | StateEntry::Replica(..)
         | StateEntry::LostTemplateDomain(..)
         | StateEntry::RecreatedDisk(..)
+        | StateEntry::DiskOverwrite(..)
         | StateEntry::ClaimCheck(..)
         | StateEntry::RepositoryHealth(..)
         | StateEntry::RepositorySettings(..)
@@ -177,6 +181,8 @@ pub(crate) fn event(mut event: Event) -> Event {
         Event::RepositoryDefined(e) => clear(e.definition.secret_access_key.iter_mut().chain([&mut e.definition.key])),
         Event::SiteCertificateChanged(e) => clear([&mut e.certificate.key]),
         Event::TotpEnabled(e) => clear(e.recovery_codes.iter_mut().chain([&mut e.secret])),
+        Event::VmImportChanged(e) => e.record.progress.clear(),
+        Event::VmImportProgressed(e) => e.progress.clear(),
         Event::RecoveryCodesReplaced(e) => clear(&mut e.recovery_codes),
         // No secrets.
         Event::SiteInitialised(_)
@@ -279,6 +285,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::RequestFailed(_)
         | Event::SignInFailed(_)
         | Event::GuestAccessRequested(_)
+        | Event::ExternalEventRecorded(_)
         | Event::AuditRecordsDropped(_)
         | Event::RoleGranted(_)
         | Event::RoleRevoked(_)
@@ -366,6 +373,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::DiskDefined(_)
         | Event::DiskRemoved(_)
         | Event::DiskRecreated(_)
+        | Event::DiskOverwriteBegan(_)
         | Event::VolumeDefined(_)
         | Event::VolumeRemoved(_)
         | Event::SnapshotDefined(_)
@@ -391,6 +399,8 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::ReplicaRemoved(_)
         | Event::ClaimsChecked(_)
         | Event::VmFailedOver(_)
+        | Event::VmImportRemoved(_)
+        | Event::SiteImportRunRequested(_)
         | Event::RepositoryRemoved(_)
         | Event::BackupScheduleDefined(_)
         | Event::BackupScheduleRemoved(_)

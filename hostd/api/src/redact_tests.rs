@@ -53,13 +53,17 @@ fn a_state_snapshot_loses_its_secrets_and_nothing_else() {
     for (name, bytes) in golden("entries.tsv") {
         let entry: StateEntry = codec::decode(&bytes).unwrap();
         let is_withheld = matches!(entry, StateEntry::Remembered(..));
+        let has_import_progress = matches!(entry, StateEntry::VmImport(..));
         let mut state = State::default();
         state.restore(entry);
         let sent: Vec<Vec<u8>> = Entries::of(&state).0.iter().map(|text| STANDARD.decode(text).unwrap()).collect();
         assert_eq!(sent.len(), usize::from(!is_withheld), "{name}");
         for sent in sent {
             assert!(!has_secret(&sent), "{name} leaks a secret");
-            assert!(has_secret(&bytes) || sent == bytes, "{name} has no secret, but was changed");
+            match has_import_progress {
+                true => assert!(sent.len() < bytes.len(), "{name} keeps the importer's data"),
+                false => assert!(has_secret(&bytes) || sent == bytes, "{name} has no secret, but was changed"),
+            }
         }
         with_secret += usize::from(has_secret(&bytes));
     }

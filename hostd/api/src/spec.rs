@@ -4,11 +4,13 @@ use serde::{Deserialize, Serialize};
 use statemachine::VmId;
 use statemachine::command::{Level8Change, MachineChange, VmSpecChange};
 use statemachine::state::{
-    BackingImage, BlockSize, Cpu, CpuPolicy, Discard, Disk, DiskBus, DiskFormat, FirstBoot, HostDeviceRequest,
-    MachineType, MemoryPages, MigrationPolicy, Nic, OnError, OnPanic, OnWatchdog, OsKind, RateLimit, ReleaseClass,
-    Smbios, VmFields, VmSpec,
+    BackingImage, BlockSize, Cpu, CpuPolicy, Discard, Disk, DiskBus, DiskFormat, FirstBoot, GuestSecret,
+    HostDeviceRequest, MachineType, MemoryPages, MigrationPolicy, Nic, OnError, OnPanic, OnWatchdog, OsKind, RateLimit,
+    ReleaseClass, Smbios, Sysprep, VmFields, VmSpec,
 };
 use utoipa::ToSchema;
+
+use crate::secret::SecretText;
 
 // Clients send these types in their stored form. The aliases are the names from the first release.
 pub use statemachine::state::BackingImage as BackingImageBody;
@@ -146,6 +148,25 @@ pub struct VmSpecBody {
     /// CD-ROM. Every viewer of the VM can read it. An empty string removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unattend: Option<String>,
+    /// Up to 6 DNS search domains for cloud-init. This and the following fields need feature level 13.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dns_search: Option<Vec<String>>,
+    /// The settings for a sysprepped Windows image, replaced as a whole. An empty object removes them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sysprep: Option<Box<Sysprep>>,
+    /// The password of the cloud-init user or of Windows's Administrator. It is stored encrypted, and responses show
+    /// `******`. That value keeps the password, and an empty string removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub password: Option<SecretText>,
+    /// The Windows product key. It is write-only, like `password`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub product_key: Option<SecretText>,
+    /// The password of `sysprep.domain_user`. It is write-only, like `password`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub domain_password: Option<SecretText>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -292,6 +313,11 @@ impl VmSpecBody {
     pub const DEFAULT_MEMORY_MIB: u64 = 512;
     pub const DEFAULT_CMDLINE: &str = "console=ttyS0";
 
+    /// In the order of [`VmSpec::SECRET_FIELDS`].
+    pub fn secrets(&self) -> [Option<&SecretText>; 3] {
+        [&self.password, &self.product_key, &self.domain_password].map(Option::as_ref)
+    }
+
     /// A new VM's spec.
     pub fn into_spec(self) -> VmSpec {
         let by_firmware = self.machine.map_or(self.kernel.is_none(), MachineType::has_firmware);
@@ -347,11 +373,21 @@ impl From<VmSpecBody> for VmSpecChange {
                 usb_devices: body.usb_devices,
                 clipboard: body.clipboard,
                 instance_id: body.instance_id,
+                dns_search: body.dns_search,
+                sysprep: body.sysprep,
+                password: body.password.map(unsealed),
+                product_key: body.product_key.map(unsealed),
+                domain_password: body.domain_password.map(unsealed),
                 hotplugged: None,
             },
             ..VmSpecChange::default()
         }
     }
+}
+
+/// Only the leader can encrypt, so hostd replaces this value before it proposes the change.
+fn unsealed(text: SecretText) -> GuestSecret {
+    if text.expose().is_empty() { GuestSecret::default() } else { GuestSecret::redacted() }
 }
 
 /// Normalizes `/srv//vm/./root.raw` to `/srv/vm/root.raw`. The target of `..` depends on symlinks, so it is kept and

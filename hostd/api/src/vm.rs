@@ -18,6 +18,7 @@ use statemachine::view::{VmStatus, vm_status};
 use statemachine::{ClusterId, Epoch, HostId, Seq, State, VmId};
 use utoipa::ToSchema;
 
+use crate::secret::SecretText;
 use crate::spec::{DiskBody, VmSpecBody, normalize_path};
 use crate::time;
 
@@ -165,11 +166,29 @@ pub struct VmRunOnceBody {
     /// Replaces the Windows unattend file; an empty string for none. Needs feature level 13.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unattend: Option<String>,
+    /// Replaces the DNS search domains. This and the following fields need feature level 13.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dns_search: Option<Vec<String>>,
+    /// Replaces the sysprep settings; `{}` for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sysprep: Option<statemachine::state::Sysprep>,
+    /// Replaces the guest's password; an empty string for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub password: Option<SecretText>,
+    /// Replaces the Windows product key; an empty string for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub product_key: Option<SecretText>,
+    /// Replaces the password for the domain join; an empty string for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub domain_password: Option<SecretText>,
 }
 
 impl From<VmRunOnce> for VmRunOnceBody {
     fn from(VmRunOnce { host, boot_order, cdroms }: VmRunOnce) -> VmRunOnceBody {
-        VmRunOnceBody { host, boot_order, cdroms, first_boot: None, unattend: None }
+        VmRunOnceBody { host, boot_order, cdroms, ..VmRunOnceBody::default() }
     }
 }
 

@@ -37,6 +37,9 @@ pub struct VmDetails {
     /// The running or suspended guest could not start again with the size in `spec`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     exceeds_hosts: bool,
+    /// Why the VM's import keeps it from starting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    import_hold: Option<String>,
 }
 
 /// The size to which a running or suspended guest can grow.
@@ -85,6 +88,7 @@ impl VmDetails {
             booked_devices,
             hotplug_limit: held.map(|spec| HotplugLimit::of(state, spec)),
             exceeds_hosts,
+            import_hold: state.import_hold(id),
         }
     }
 }
@@ -116,6 +120,10 @@ fn changed_fields(before: &VmSpec, after: &VmSpec) -> BTreeSet<String> {
         Ok(Value::Object(fields)) => fields,
         _ => Map::new(),
     };
+    // JSON has the same placeholder for every secret.
+    let secrets = VmSpec::SECRET_FIELDS.into_iter().zip(before.secrets().into_iter().zip(after.secrets()));
+    let secrets = secrets.filter(|(_, (old, new))| old != new).map(|(field, _)| field.to_owned());
     let (before, after) = (fields(before), fields(after));
-    before.keys().chain(after.keys()).filter(|field| before.get(*field) != after.get(*field)).cloned().collect()
+    let changed = before.keys().chain(after.keys()).filter(|field| before.get(*field) != after.get(*field));
+    changed.cloned().chain(secrets).collect()
 }

@@ -34,6 +34,7 @@ pub mod cluster;
 pub mod config;
 pub mod facts;
 pub mod grants;
+pub mod guest_secrets;
 pub mod headers;
 pub mod journal;
 pub mod known_peers;
@@ -49,6 +50,7 @@ pub mod power;
 pub mod preflight;
 pub mod renewal;
 pub mod repository_input;
+mod sha_crypt;
 pub mod task_report;
 #[cfg(test)]
 pub mod test_site;

@@ -82,7 +82,7 @@ fn overdue_disks(state: &State, now_ms: u64) -> Option<Message> {
 
 pub(crate) fn counts(state: &State, now_ms: u64) -> BackupCounts {
     let mut counts = BackupCounts { schedules: state.backup_schedules.len() as u64, ..BackupCounts::default() };
-    for (id, _) in state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id) && state.may_run_here(**id)) {
+    for (id, _) in state.vms.iter().filter(|(id, _)| state.needs_backups(**id)) {
         match state.coverage(*id, now_ms) {
             Coverage::Protected => counts.protected += 1,
             Coverage::Pending => counts.pending += 1,

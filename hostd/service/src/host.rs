@@ -52,6 +52,7 @@ use crate::samples::warehouse::{HistoryHandler, Warehouse};
 use crate::samples::{self, Sampler};
 use crate::sign_in::SignIns;
 use crate::site_certificate::ServedCertificate;
+use crate::site_import::ImportRuns;
 use crate::storage::resolve::Resolver;
 use crate::storage::{Log, Storage};
 use crate::stream::log::LogSource;
@@ -84,6 +85,7 @@ pub struct Host {
     pub agent: Arc<AgentHandle>,
     pub storage: Arc<Storage>,
     pub(crate) networks: Networks,
+    pub(crate) import_runs: ImportRuns,
     lldp: LldpService,
     pub(crate) memory: watch::Receiver<MemoryStatus>,
     pub(crate) misplaced_vcpus: watch::Receiver<MisplacedVcpus>,
@@ -198,6 +200,7 @@ impl Host {
             events,
             rows: RowSubscription::default(),
             alarm_times: Default::default(),
+            import_runs: ImportRuns::new(&config.run_dir),
             health: Default::default(),
             task_log: tokio::sync::Mutex::default(),
             webhooks,

@@ -32,6 +32,7 @@ pub mod rows;
 pub mod scrape;
 pub mod sign_in;
 pub mod site_certificate;
+mod site_import;
 pub mod stream;
 mod task_filter;
 pub mod trust;

@@ -36,6 +36,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_quotas(metrics, &fold.state);
     set_projects(metrics, &fold.state);
     set_tasks(metrics, &fold.state);
+    crate::site_import::set_metrics(metrics, &fold.state);
     crate::backup::report::set_metrics(metrics, &fold.state, member.now_ms());
     backup_report::set_metrics(metrics, &fold.state, member.now_ms());
     memory_report::set_metrics(metrics, &fold.state, member.own(), &host.memory.borrow());

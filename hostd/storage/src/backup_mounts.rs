@@ -115,7 +115,7 @@ fn detach(mountpoint: &Path) -> Result {
 
 /// hostd's unit has `KillMode=process`, so its own process group is all that the worker needs to survive a restart.
 fn launch(request: &Request) -> Result {
-    let program = std::env::current_exe().unwrap_or_else(|_| "/usr/bin/hostd".into()).with_file_name("quorate-backup");
+    let program = common::program::sibling("quorate-backup");
     let mut command = Command::new(&program);
     command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").current_dir("/").process_group(0);
     // The worker logs the causes of failed reads to hostd's standard error.

@@ -16,11 +16,8 @@ use crate::{Error, Result};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STDERR_MAX_BYTES: u64 = 4096;
 
-/// The worker is installed beside hostd. After an upgrade the path of hostd ends in ` (deleted)`, which this replaces.
-static PATH: LazyLock<String> = LazyLock::new(|| {
-    let hostd = std::env::current_exe().unwrap_or_else(|_| "/usr/bin/hostd".into());
-    hostd.with_file_name("quorate-backup").to_string_lossy().into_owned()
-});
+static PATH: LazyLock<String> =
+    LazyLock::new(|| common::program::sibling("quorate-backup").to_string_lossy().into_owned());
 
 /// Why a request has no response.
 #[derive(Debug, thiserror::Error)]

@@ -37,16 +37,21 @@ pub struct ChainReader {
 }
 
 impl ChainReader {
-    /// The top `newer` layers hold the changes since a snapshot.
-    pub fn open(chain: &[Layer], size_bytes: u64, newer: usize) -> Result<ChainReader> {
-        let mut reader = ChainReader {
+    /// Maps only what is read, and leaves `data` and `changed` empty.
+    pub(crate) fn unscanned(chain: &[Layer], size_bytes: u64) -> Result<ChainReader> {
+        Ok(ChainReader {
             node: Node::chain(chain),
             size_bytes,
             files: chain.iter().map(|layer| DirectFile::open(&layer.path, false)).collect::<Result<_>>()?,
             windows: Mutex::default(),
             data: Vec::new(),
             changed: Vec::new(),
-        };
+        })
+    }
+
+    /// The top `newer` layers hold the changes since a snapshot.
+    pub fn open(chain: &[Layer], size_bytes: u64, newer: usize) -> Result<ChainReader> {
+        let mut reader = ChainReader::unscanned(chain, size_bytes)?;
         let limits = chain.iter().zip(&reader.files).map(|(layer, file)| data_limit(layer, file));
         let limits = limits.collect::<Result<Vec<_>>>()?;
         for start in (0..size_bytes).step_by(WINDOW_BYTES as usize) {

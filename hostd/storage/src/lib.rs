@@ -6,7 +6,7 @@
 //! - [`store`]: a domain's on-disk layout. [`volumes`]: the connected domains, and their volumes as files or devices
 //!   ([`mapper`]).
 //! - [`work`]: the tasks of a job attempt, mostly run by [`qemu_img`]. [`content`]: the guest-visible data of a disk,
-//!   for downloads and backups.
+//!   for downloads and backups. [`checksum`] and [`qcow2_export`]: that data as a checksum and as a qcow2 file.
 //! - [`backup_worker`]: runs `quorate-backup`. [`disk_io`]: how that program reads and writes volumes.
 //! - [`merge`]: merges an overlay into its parent, which a guest may be reading.
 //! - [`metadata`]: the domain metadata and its fencing token. [`leases`]: the guests that may run. [`recorded`]: which
@@ -22,6 +22,7 @@
 
 pub mod backup_mounts;
 pub mod backup_worker;
+pub mod checksum;
 pub mod content;
 mod direct;
 pub mod disk_io;
@@ -41,6 +42,7 @@ mod nfs;
 pub mod ovirt;
 mod plain_qcow2;
 mod program;
+pub mod qcow2_export;
 mod qemu_img;
 pub mod recorded;
 mod repository;

@@ -64,11 +64,13 @@ impl Program {
             RunError::Canceled(error) => error,
         })?;
         let [out, err] = [stdout, stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let mut lines: Vec<_> = out.trim().lines().take_while(|_| !status.success()).collect();
+        lines.dedup();
         match err.split_whitespace().collect::<Vec<_>>().join(" ") {
             _ if status.success() => Ok(out),
-            // multipathd prints its errors to stdout.
-            message if message.is_empty() && status.code().is_some() && out.trim().lines().count() == 1 => {
-                Err(self.failed(format!("{} ({status})", out.trim())))
+            // multipathd prints its errors to stdout. So does qemu-io, once for each write.
+            message if message.is_empty() && status.code().is_some() && lines.len() == 1 => {
+                Err(self.failed(format!("{} ({status})", lines[0])))
             }
             message if message.is_empty() => Err(self.failed(status)),
             message => Err(self.failed(message.replace(&format!("{}: ", self.name), ""))),

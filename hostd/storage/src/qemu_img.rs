@@ -24,6 +24,7 @@ use crate::volumes::Layer;
 use crate::{PathContext, Result};
 
 const QEMU_IMG: Program = Program { name: "qemu-img", package: distro::Package::QemuImg };
+const QEMU_IO: Program = Program { name: "qemu-io", package: distro::Package::QemuImg };
 /// A header can declare tables of any size.
 const MEMORY_MAX: u64 = 4 << 30;
 
@@ -105,19 +106,29 @@ fn run_confined(
     writes: &[PathBuf],
     watch: ProgressCallback<'_>,
 ) -> Result<String> {
+    run_program(QEMU_IMG, command, reads, writes, watch)
+}
+
+fn run_program(
+    program: Program,
+    command: &mut Command,
+    reads: &[PathBuf],
+    writes: &[PathBuf],
+    watch: ProgressCallback<'_>,
+) -> Result<String> {
     let limit = Rlimit { current: Some(MEMORY_MAX), maximum: Some(MEMORY_MAX) };
     // SAFETY: one system call; nothing is allocated.
     unsafe { command.pre_exec(move || Ok(setrlimit(Resource::Data, limit)?)) };
-    let broker = confinement::confine(command, reads, writes).map_err(|error| QEMU_IMG.failed(error))?;
+    let broker = confinement::confine(command, reads, writes).map_err(|error| program.failed(error))?;
     let on_output = |printed: &[u8]| {
         let last = String::from_utf8_lossy(&printed[printed.len().saturating_sub(40)..]).into_owned();
         let percent = last.rsplit_once("/100%").and_then(|(before, _)| before.rsplit_once('(')?.1.parse::<f64>().ok());
         watch(percent.unwrap_or(0.0) / 100.0)
     };
-    let output = QEMU_IMG.watch(command, &on_output);
-    broker.finish().map_err(|error| QEMU_IMG.failed(error))?;
+    let output = program.watch(command, &on_output);
+    broker.finish().map_err(|error| program.failed(error))?;
     output.map_err(|error| match error {
-        crate::Error::Program { words, .. } => QEMU_IMG.failed(without_options(&words)),
+        crate::Error::Program { words, .. } => program.failed(without_options(&words)),
         other => other,
     })
 }
@@ -245,14 +256,38 @@ pub fn extract(node: &Node, range: Range<u64>) -> Result<File> {
     let (bytes, name) = (range.end - range.start, Path::new("a memory file"));
     let file = memfd_create("extract", MemfdFlags::CLOEXEC).map(File::from).at("create", name)?;
     file.set_len(bytes).at("create", name)?;
-    // The file broker resolves this path, in this process.
-    let target = [PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))];
+    let target = [descriptor_path(&file)];
     let options = json!({ "driver": "raw", "offset": range.start, "size": bytes, "file": node.options });
     let part = Node { options, files: node.files.clone() };
     let mut command = QEMU_IMG.command();
     command.args(["convert", "-n", "--target-is-zero", "-T", part.cache(), "-O", "raw", &part.name()]);
     command.arg(&target[0]);
     run_confined(&mut command, &part.files, &target, &|_| Ok(())).map(|_| file)
+}
+
+/// The file broker resolves this path, in this process.
+fn descriptor_path(file: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
+}
+
+/// New guest-visible data for a range: the content of a file, or else zeros.
+pub struct RangeWrite {
+    pub range: Range<u64>,
+    pub data: Option<File>,
+}
+
+/// Writes to the first layer of a chain with qemu-io, as a guest would.
+pub fn write_ranges(chain: &Node, writes: &[RangeWrite], watch: ProgressCallback<'_>) -> Result {
+    let (mut command, mut reads) = (QEMU_IO.command(), chain.files.clone());
+    command.args(["-t", chain.cache()]);
+    for RangeWrite { range, data } in writes {
+        let path = data.as_ref().map(descriptor_path);
+        let source = path.as_ref().map_or_else(|| "-z".to_owned(), |path| format!("-s {}", path.display()));
+        command.arg("-c").arg(format!("write -q {source} {} {}", range.start, range.end - range.start));
+        reads.extend(path);
+    }
+    command.args(["-c", "flush", &chain.name()]);
+    run_program(QEMU_IO, &mut command, &reads, chain.files.get(..1).unwrap_or_default(), watch).map(drop)
 }
 
 /// Commits the first layer into the second. The first is unchanged.

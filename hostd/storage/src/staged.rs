@@ -20,6 +20,7 @@ pub struct StagedWriter {
     buffered: File,
     path: PathBuf,
     is_file: bool,
+    punches_holes: bool,
     bytes: u64,
 }
 
@@ -32,7 +33,13 @@ impl StagedWriter {
     pub fn open(path: &Path, bytes: u64) -> Result<StagedWriter> {
         let (direct, buffered) =
             (DirectFile::open(path, true)?, File::options().write(true).open(path).at("open", path)?);
-        Ok(StagedWriter { direct, buffered, path: path.to_owned(), is_file: path.is_file(), bytes })
+        let is_file = path.is_file();
+        Ok(StagedWriter { direct, buffered, path: path.to_owned(), is_file, punches_holes: is_file, bytes })
+    }
+
+    /// For a preallocated file, whose zeros keep their space.
+    pub(crate) fn without_holes(self) -> StagedWriter {
+        StagedWriter { punches_holes: false, ..self }
     }
 
     pub fn write(&self, offset: u64, data: &[u8]) -> Result {
@@ -50,7 +57,7 @@ impl StagedWriter {
         if !self.is_file {
             before_write(len)?;
         }
-        let mode = if self.is_file { FallocateFlags::PUNCH_HOLE } else { FallocateFlags::ZERO_RANGE };
+        let mode = if self.punches_holes { FallocateFlags::PUNCH_HOLE } else { FallocateFlags::ZERO_RANGE };
         if fallocate(&self.buffered, mode | FallocateFlags::KEEP_SIZE, range.start, len).is_err() {
             let zeros = vec![0; CHUNK_BYTES.min(len) as usize];
             for (at, len) in chunks(range.clone()) {

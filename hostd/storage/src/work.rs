@@ -1,5 +1,6 @@
 //! Executes the tasks of a storage job attempt that need no running guest: create, copy, merge, seal and delete.
 
+mod overwrite;
 mod result;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use statemachine::storage::{
 };
 use vmm_control::image::header;
 
+pub use self::overwrite::RangeWriter;
 use crate::direct::{self, BLOCK, DirectFile};
 use crate::error::reject;
 use crate::medium::Medium;

@@ -47,6 +47,7 @@ fn random_scripts_catch_every_planted_fault() {
         (SiteMutant::AddressConflictNamesVm, "VmDefine VmChange", Check::TenantDisclosure),
         (SiteMutant::FurtherAddressAssigned, "NicAddressesSet NicMove VmDefine", Check::Topology),
         (SiteMutant::RouterSpansProjects, "Overlay InProject", Check::Topology),
+        (SiteMutant::ImportSkipsStopCheck, "VmImport.Set CreateWithId VmStart", Check::Invariants),
         (SiteMutant::OverlapWithinProject, "Overlay InProject", Check::Topology),
     ] {
         switch_on_site_mutant(Some(mutant));

@@ -76,6 +76,11 @@ impl State {
             || self.object_protections.iter().any(|((_, of), it)| of == repository && it.last.is_some())
     }
 
+    /// False for a drill's temporary VM, and for a VM whose current data is on another site.
+    pub fn needs_backups(&self, vm: VmId) -> bool {
+        !self.is_drill_guest(vm) && self.may_run_here(vm) && !self.is_held_by_import(vm)
+    }
+
     pub fn backup_schedules_of(&self, vm: VmId) -> impl Iterator<Item = (&String, &BackupSchedule)> {
         self.backup_schedules.iter().filter(move |(name, schedule)| self.schedule_selects(name, schedule, vm))
     }

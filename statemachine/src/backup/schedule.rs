@@ -54,13 +54,14 @@ impl BackupSchedule {
     /// A stateless pool VM is selected only by name, because its disks are discarded at every stop.
     pub fn selects(&self, state: &State, vm: VmId) -> bool {
         let has_tag = || state.vm_metadata.get(&vm).is_some_and(|metadata| !metadata.tags.is_disjoint(&self.tags));
-        let is_excluded = self.excluded.contains(&vm) || state.is_drill_guest(vm) || !state.may_run_here(vm);
+        let is_excluded = self.excluded.contains(&vm) || !state.needs_backups(vm);
         !is_excluded && (self.vms.contains(&vm) || (self.all || has_tag()) && !state.is_stateless(vm))
     }
 
     /// Since when the schedule could have backed up the VM.
     pub(super) fn start_ms(&self, state: &State, vm: VmId) -> u64 {
-        self.since_ms.max(state.vm_times.get(&vm).and_then(|times| times.created_ms).unwrap_or(0))
+        let cutover_ms = state.vm_imports.get(&vm).map_or(0, |record| record.changed_ms);
+        self.since_ms.max(cutover_ms).max(state.vm_times.get(&vm).and_then(|times| times.created_ms).unwrap_or(0))
     }
 }
 

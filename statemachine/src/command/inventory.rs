@@ -135,6 +135,17 @@ pub enum InventoryCommand {
         operation: super::GuestOperation,
         guest_user: Option<String>,
     },
+    /// Writes a message of another program to the log. Level 13.
+    ExternalEventRecord {
+        event: Box<super::ExternalEvent>,
+    },
+    /// Makes an existing VM a member of a pool. A stateless pool needs `allows_reset`. Level 13.
+    PoolVmAdd {
+        pool: String,
+        vm: VmId,
+        is_taken: bool,
+        allows_reset: bool,
+    },
 }
 
 /// The arguments of the commands that create a VM or a disk.

@@ -1,13 +1,15 @@
 //! Storage commands. Level 11; new variants go last.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Command, VmSpecChange};
 use crate::ids::{HostId, Seq, VmId};
 use crate::state::Sealed;
 use crate::storage::{
-    Allocation, BlockLayout, DiskId, DomainId, DomainPhase, DomainPlace, DomainRecord, Image, JobId, Outcome, Progress,
-    SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool, VolumeId,
+    Allocation, BlockLayout, DiskId, DomainId, DomainPhase, DomainPlace, DomainRecord, Image, JobId, Outcome,
+    OverwriteMode, Progress, SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool, VolumeId,
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -163,6 +165,29 @@ pub enum StorageCommand {
     DiskOverwriteCommit {
         job: JobId,
     },
+    /// Like `DiskOverwrite`, without a copy of the disk. Level 13.
+    DiskOverwriteWith {
+        disk: DiskId,
+        mode: OverwriteMode,
+    },
+    /// Like `SnapshotCreate`, of only these hard disks and the UEFI variables. Level 13.
+    SnapshotCreatePartial {
+        vm: VmId,
+        name: Option<String>,
+        note: String,
+        memory: bool,
+        disks: BTreeSet<DiskId>,
+    },
+    /// Removes one disk's content from a snapshot. Level 13.
+    SnapshotRemoveDisk {
+        vm: VmId,
+        snapshot: SnapshotId,
+        disk: DiskId,
+    },
+    /// Like `DiskRemove`, and also removes the disk from the snapshots that have it. Level 13.
+    DiskRemoveWithSnapshots {
+        disk: DiskId,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -246,6 +271,23 @@ pub enum DiskOrigin {
     Copy(DiskId),
     /// An ISO image of zeros, for an overwrite to fill. Level 12.
     BlankIso,
+    /// The content that `disk` has in a snapshot: with `overlay` as a thin layer if possible, else as a copy. Level 13.
+    Snapshot {
+        vm: VmId,
+        snapshot: SnapshotId,
+        disk: DiskId,
+        overlay: bool,
+    },
+}
+
+impl DiskOrigin {
+    /// The disk whose data the new one gets.
+    pub fn original(&self) -> Option<DiskId> {
+        match self {
+            DiskOrigin::Copy(disk) | DiskOrigin::Snapshot { disk, .. } => Some(*disk),
+            DiskOrigin::Blank | DiskOrigin::Upload(_) | DiskOrigin::BlankIso => None,
+        }
+    }
 }
 
 /// The source of a template or a clone.

@@ -32,6 +32,11 @@ impl VmChange {
             fields: VmFields {
                 boot_order: None,
                 unattend: None,
+                dns_search: None,
+                sysprep: None,
+                password: None,
+                product_key: None,
+                domain_password: None,
                 max_vcpus: None,
                 max_memory_mib: None,
                 hotplugged: None,
@@ -209,6 +214,23 @@ impl VmSpecChange {
         }
     }
 
+    /// Removing the cloud-init or sysprep settings also removes the values that only they pass to the guest. Validation
+    /// would take those of a clone for new ones.
+    fn remove_dependent_settings(&self, spec: &mut VmSpec) {
+        let removes_seed = self.first_boot.as_ref().is_some_and(FirstBoot::is_unset);
+        let removes_sysprep = self.fields.sysprep.as_ref().is_some_and(|settings| !settings.is_set());
+        if removes_seed {
+            spec.dns_search.clear();
+        }
+        if removes_sysprep {
+            (spec.product_key, spec.domain_password) = Default::default();
+        }
+        let has_sysprep = self.fields.sysprep.as_ref().unwrap_or(&spec.sysprep).is_set();
+        if (removes_seed || removes_sysprep) && spec.first_boot.is_none() && !has_sysprep {
+            spec.password = Default::default();
+        }
+    }
+
     pub fn names_media(&self) -> bool {
         matches!(&self.machine, Some(MachineChange::Later(later)) if later.cdroms.is_some())
     }
@@ -235,6 +257,7 @@ impl VmSpecChange {
         set(&mut spec.on_watchdog, changed.on_watchdog);
         set(&mut spec.on_panic, changed.on_panic);
         set(&mut spec.migration, changed.migration);
+        self.remove_dependent_settings(&mut spec);
         VmFields { hotplugged: None, ..changed.fields }.apply_to(&mut spec);
         if let Some(machine) = changed.machine {
             machine.over(&mut spec);

@@ -224,6 +224,7 @@ command_table! {
     ..Traffic => network::policies::dispatch;
     ..Storage => storage::dispatch;
     ..Backup => storage::backup::dispatch;
+    ..VmImport => super::vm_import::dispatch;
 }
 
 command_table! {
@@ -247,6 +248,9 @@ command_table! {
     HostClusterSet { host, cluster }: level 12, role Admin => cluster::move_host(context, *host, *cluster);
     InstanceTypeSet { name, is_new, description, vcpus, memory_mib }: level 12, role Admin
         => instance_type::set(context, name, *is_new, description.as_deref(), *vcpus, *memory_mib);
+    ExternalEventRecord { event }: level 13, role Admin => super::external_event::record(context, event);
+    PoolVmAdd { pool, vm, is_taken, allows_reset }: level 13, role Admin
+        => super::pool_member::add(context, pool, *vm, *is_taken, *allows_reset);
     InstanceTypeRemove { name }: level 12, role Admin => instance_type::remove(context, name);
     CustomRoleSet { name, is_new, description, permissions }: level 12, role Admin
         => custom_role::set(context, name, *is_new, description.as_deref(), permissions.as_ref());
@@ -269,6 +273,9 @@ command_table! {
         => chosen_id::create(context, *id, object);
     CreateWithId { id, object: object @ NewObject::Clone { change, .. } }:
         level 12 max(change.feature_level()), role Admin
+        => chosen_id::create(context, *id, object);
+    CreateWithId { id, object: object @ NewObject::Disk { from: crate::command::DiskOrigin::Snapshot { .. }, .. } }:
+        level 13, role Admin
         => chosen_id::create(context, *id, object);
     CreateWithId { id, object: object @ NewObject::Disk { .. } }: level 12, role Admin
         => chosen_id::create(context, *id, object);

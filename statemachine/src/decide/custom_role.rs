@@ -33,7 +33,8 @@ pub(super) fn set(
         permissions: permissions.unwrap_or(&before.permissions).clone(),
     };
     validate::text("description", &definition.description, metadata::DESCRIPTION_MAX)?;
-    if definition.permissions.is_empty() {
+    // Clients replace the permissions of a role that is in use by removing all and adding the new ones.
+    if definition.permissions.is_empty() && (is_new || context.level() < 13) {
         return Err(validate::invalid("permissions", reasons::ROLE_WITHOUT_PERMISSIONS));
     }
     Ok(if definition == before { Decided::nothing() } else { Decided::one(CustomRoleDefined { name, definition }) })

@@ -9,7 +9,7 @@ use crate::event::{Event, VmRunOnceChanged, VmRunOnceInitialized};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
 use crate::rejection::Rejection;
-use crate::state::{Desired, RunInitialization, RunOnce, Vm, VmSpec};
+use crate::state::{Desired, FirstBootExtras, RunInitialization, RunOnce, Vm, VmSpec};
 
 pub(super) fn start(
     context: &Context<'_>,
@@ -56,7 +56,8 @@ pub(super) fn start(
 
 fn initialized(vm: VmId, spec: &VmSpec) -> Event {
     let first_boot = spec.first_boot.clone().map(Box::new);
-    VmRunOnceInitialized { vm, first_boot, names_nics: spec.names_cards, unattend: spec.unattend.clone() }.into()
+    let (unattend, extras) = (spec.unattend.clone(), Box::new(FirstBootExtras::of(spec)));
+    VmRunOnceInitialized { vm, first_boot, names_nics: spec.names_cards, unattend, extras }.into()
 }
 
 /// OVMF stores an explicit order in its variables, and deletes the boot entries of unlisted devices. This rejects the

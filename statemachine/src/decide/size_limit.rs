@@ -27,13 +27,15 @@ fn adds(event: &Event) -> bool {
         | Event::HostJoined(_)
         | Event::TemplateDefined(_) => true,
         Event::AnnotationsChanged(changed) => changed.values.values().any(|value| !value.is_empty()),
+        Event::VmImportChanged(changed) => changed.record.revision == 1,
         _ => false,
     }
 }
 
 fn check_below(state: &State, command: &Command, events: &[Event], limit: u64) -> Result<(), Rejection> {
     // A snapshot copies the VM's definition when its job ends, which is too late for a rejection.
-    let is_snapshot = matches!(command, Command::Storage(it) if matches!(**it, StorageCommand::SnapshotCreate { .. }));
+    let is_snapshot = matches!(command, Command::Storage(it)
+        if matches!(**it, StorageCommand::SnapshotCreate { .. } | StorageCommand::SnapshotCreatePartial { .. }));
     if state.bytes() < limit || !(is_snapshot || events.iter().any(adds)) {
         return Ok(());
     }

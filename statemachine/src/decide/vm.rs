@@ -25,7 +25,7 @@ use crate::state::{
 use crate::storage::disks_of;
 
 /// The most VMs in a site.
-const VMS_MAX: usize = 20_000;
+pub(super) const VMS_MAX: usize = 20_000;
 
 /// The id of the VM that this batch defines. Only the import of a domain can bring back a VM whose seq was lost.
 pub(super) fn new_id(context: &Context<'_>) -> VmId {
@@ -278,6 +278,7 @@ pub(super) fn delete(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejecti
     if context.state.suspensions.contains(&vm) {
         return Err(wrong_state(known, reasons::vm_suspended(&known.name)));
     }
+    super::vm_import::check_delete(context.state, vm)?;
     let mut events = attach::cleanup_events(context.state, vm, known)?;
     events.push(VmDeleted { vm }.into());
     Ok(Decided::many(events))
@@ -331,6 +332,7 @@ pub(super) fn permit(
     pinned: Option<HostId>,
 ) -> Result<Vec<Event>, Rejection> {
     super::storage::backup::standby::check_primary(context.state, vm)?;
+    super::vm_import::check_not_held(context.state, vm)?;
     if context.state.waits_for_storage(vm, known) {
         // The VM is placed when its storage job ends. A requested host would not be remembered until then.
         return pinned.map_or(Ok(()), |_| attach::check_idle(context.state, vm, known)).map(|()| Vec::new());

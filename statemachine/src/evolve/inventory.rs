@@ -16,6 +16,16 @@ pub(super) fn cluster_changed(state: &mut State, e: &event::ClusterChanged) {
     }
 }
 
+pub(super) fn external_event_recorded(state: &mut State, e: &event::ExternalEventRecorded, at: At) {
+    let (Some(id), ids) = (e.custom_id, &mut state.external_event_ids) else { return };
+    if ids.len() >= crate::command::ExternalEvent::REMEMBERED_IDS
+        && let Some(oldest) = ids.iter().min_by_key(|(_, seq)| **seq).map(|(key, _)| key.clone())
+    {
+        ids.remove(&oldest);
+    }
+    ids.insert((e.origin.clone(), id), at.seq);
+}
+
 pub(super) fn cluster_removed(state: &mut State, e: &event::ClusterRemoved) {
     state.clusters.remove(&e.cluster);
     state.remove_owned_by(EntryOwner::Cluster(&e.cluster));

@@ -262,6 +262,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmClusterChanged(e) => inventory::vm_moved(state, e),
         Event::VmMetadataChanged(e) => inventory::metadata_changed(state, e),
         Event::VmRebootRequested(e) => state.reboots.insert(e.vm, ()),
+        Event::ExternalEventRecorded(e) => inventory::external_event_recorded(state, e, at),
         Event::AnnotationsChanged(e) => inventory::annotations_changed(state, e),
         Event::DiskClusterAssigned(e) => {
             state.disk_clusters.insert(e.disk, e.cluster);
@@ -290,6 +291,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::StaleWriteRefused(e) => storage::update_facts(state, e.domain, |facts| facts.stale_writes += 1),
         Event::DiskDefined(e) => storage::disk_defined(state, e),
         Event::DiskRemoved(e) => storage::disk_removed(state, e),
+        Event::DiskOverwriteBegan(e) => storage::disk_overwrite_began(state, e, at),
         Event::DiskRecreated(e) => state.recreated_disks.insert(e.disk, ()),
         Event::VolumeDefined(e) => state.volumes.insert(e.volume, e.definition.clone()),
         Event::VolumeRemoved(e) => {
@@ -338,6 +340,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
             state.protections.retain(|(vm, _), _| *vm != e.vm)
         }
         Event::VmFailedOver(_) => {}
+        Event::VmImportChanged(e) => state.vm_imports.insert(e.vm, e.record.clone()),
+        Event::VmImportProgressed(e) => vm::import_progressed(state, e, at),
+        Event::VmImportRemoved(e) => drop(state.vm_imports.remove(&e.vm)),
+        Event::SiteImportRunRequested(_) => {}
         Event::FailoverPointRecorded(e) => backup::failover_point_recorded(state, e),
         Event::RepositoryReadabilityChanged(e) if e.is_readable => {
             _ = state.unreadable_repositories.remove(&e.repository)

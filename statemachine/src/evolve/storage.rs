@@ -28,6 +28,7 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.disk_names.retain(|_, disk| state.disks.contains(disk));
     state.disk_clusters.retain(|disk, _| state.disks.contains(disk));
     state.recreated_disks.retain(|disk, _| state.disks.contains(disk));
+    state.disk_overwrites.retain(|disk, _| state.disks.contains(disk));
     state.annotations.retain(|object, _| !matches!(object, AnnotatedObject::Disk(id) if !state.disks.contains(id)));
     state.object_protections.retain(|(object, _), it| {
         it.last.is_some() || !matches!(object, BackupObject::Disk(id) if !state.disks.contains(id))
@@ -69,6 +70,11 @@ pub(super) fn disk_defined(state: &mut State, e: &event::DiskDefined) {
     if has_changed {
         state.mark_disk_changed(e.disk);
     }
+}
+
+pub(super) fn disk_overwrite_began(state: &mut State, e: &event::DiskOverwriteBegan, at: At) {
+    state.disk_overwrites.insert(e.disk, at.seq);
+    state.mark_disk_changed(e.disk);
 }
 
 pub(super) fn disk_removed(state: &mut State, e: &event::DiskRemoved) {

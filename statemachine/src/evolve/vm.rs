@@ -99,6 +99,7 @@ pub(super) fn run_once_initialized(state: &mut State, e: &event::VmRunOnceInitia
             spec.first_boot = e.first_boot.as_deref().cloned();
             spec.names_cards = e.names_nics;
             spec.unattend.clone_from(&e.unattend);
+            e.extras.clone().apply_to(spec);
         }
     });
 }
@@ -121,7 +122,15 @@ pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
         affinity::forget_vm(state, e.vm);
         super::backup::forget_vm(state, e.vm);
         super::drill::forget_vm(state, e.vm);
+        state.vm_imports.remove(&e.vm);
     }
+}
+
+pub(super) fn import_progressed(state: &mut State, e: &event::VmImportProgressed, at: At) {
+    state.vm_imports.update(&e.vm, |record| {
+        (record.revision, record.changed_ms) = (e.revision, at.at_ms);
+        (record.progress, record.summary) = (e.progress.clone(), e.summary.clone());
+    });
 }
 
 pub(super) fn desired_changed(state: &mut State, e: &event::VmDesiredChanged, at: At) {

@@ -61,6 +61,7 @@ impl OwnedObject {
             Event::ObjectBackupFailed(e) => Some(Self::BackupTask(e.task)),
             Event::PoolTpmPolicyChanged(e) => Some(Self::pool(&e.name)),
             Event::ExtendedRulesDefined(e) => Some(Self::security_group(&e.name)),
+            Event::DiskOverwriteBegan(e) => Some(Self::Disk(e.disk)),
             Event::DiskRecreated(e) => Some(Self::Disk(e.disk)),
             _ => Self::defined_by(event).or_else(|| Self::removed_by(event)).or_else(vm),
         }

@@ -42,6 +42,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod vm;
+mod vm_import;
 
 pub use self::backup::*;
 pub use self::host::*;
@@ -57,6 +58,7 @@ pub use self::request::*;
 pub use self::resize::*;
 pub use self::storage::*;
 pub use self::vm::*;
+pub use self::vm_import::*;
 
 struct Definition {
     name: &'static str,
@@ -97,6 +99,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         resize::TABLE,
         storage::TABLE,
         vm::TABLE,
+        vm_import::TABLE,
     ]
     .into_iter()
     .flatten()

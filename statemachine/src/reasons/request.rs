@@ -79,6 +79,7 @@ reasons! {
     path_not_absolute(path: Text) = "{path} must be an absolute path without . or .. components";
     PERMISSION_MISSING = "this actor does not have the required permission";
     recovery_code_count(count: Word) = "there must be {count}";
+    external_event_repeated(seq: Word) = "event {seq} has the same origin and custom id; use another id";
     RECOVERY_CODE_INVALID = "the recovery code is wrong or was already used";
     role_in_use(account: Text, role: Word) = "{account} still has the role {role}; revoke it first";
     role_not_assigned(account: Text, role: Word, scope: Cause) = "{account} does not have the role {role} on {scope}";

@@ -22,6 +22,7 @@ reasons! {
     DISK_NEEDS_MERGE = "its layers must be merged first; see `quorate job list --all`";
     DISK_NEEDS_NEW_LAYER =
         "a host failed while changing its top layer, so it needs a new layer first; see `quorate job list --all`";
+    disk_backs_other(disk: Word) = "disk {disk} is an overlay on one of its snapshots; delete or move that disk first";
     DISK_NOT_OVERWRITABLE = "UEFI variables and template disks cannot be overwritten";
     DISK_NOT_RESIZABLE = "ISO images, UEFI variables and template disks cannot be resized";
     DISK_NOT_VARIABLES =
@@ -123,6 +124,7 @@ reasons! {
     NO_LOCAL_DOMAIN =
         "it has no active local storage domain for the VM's disks; on that host, run `quorate storage create NAME \
          --path DIRECTORY`";
+    OVERWRITE_HAS_NO_IMAGE = "no image was written; write one, or cancel the job";
     OVERWRITE_NOT_WAITING =
         "it is not an overwrite that waits for data, or a write is in progress; see `quorate job list`";
     path_not_allowed(file: Text) = "{file} is not under an allowed path of this host";
@@ -130,12 +132,20 @@ reasons! {
     POOL_HAS_STATE = "making it stateless would discard the data of its VMs; create another pool";
     POOL_NAME_TOO_LONG = "too long to append the numbers of its VMs";
     pool_size_invalid(max: Word) = "a pool can have at most {max} VMs, and cannot prestart more than its size";
+    pool_vm_in_other_pool(pool: Word) = "it is a member of pool {pool}, and can be in only one";
+    POOL_VM_OWNER_DIFFERS = "it belongs to another cluster or project than the pool; move it there first";
+    POOL_VM_RESET_NOT_ALLOWED = "a stateless pool discards the data of its VMs; set allow_reset to accept that";
     portal_count_out_of_range(max: Word) = "a domain must have 1 to {max} portals";
     SHA256_INVALID = "must be 64 hexadecimal digits, as `sha256sum` prints them";
     snapshot_domain_inactive(snapshot: Text, domain: Word) =
         "it is not active, and has a disk of snapshot {snapshot}, which this site does not know; activate it, or run \
          `quorate storage delete {domain} --force` and then import both domains";
     SNAPSHOT_INCOMPLETE = "it does not include all disks of its VM";
+    snapshot_lacks_disk(disk: Word) = "it does not include the hard disk {disk}";
+    snapshot_disk_not_own(disk: Word) = "{disk} is not a writable disk of this VM alone; leave it out of the snapshot";
+    SNAPSHOT_MEMORY_NEEDS_ALL_DISKS = "a snapshot with memory must include all disks; omit the memory or the list of disks";
+    SNAPSHOT_NEEDS_ITS_DISKS = "a preview or a backup needs all its disks; delete the whole snapshot instead";
+    SNAPSHOTS_READ_BY_BACKUP = "a backup in progress needs its snapshots; try again when that has ended";
     SNAPSHOT_MEMORY_INCOMPATIBLE =
         "no host of its cluster can load the memory of the snapshot; restore it with --without-memory";
     snapshot_preview_active(vm: Word) =

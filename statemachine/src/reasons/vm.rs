@@ -142,6 +142,11 @@ reasons! {
     UEFI_NEEDS_DISK =
         "UEFI needs a disk for its variables, and the VM has no exclusive file-backed disk; add one with `--size \
          20GiB`, specify a file or device with `--uefi-variables PATH`, or use `--firmware bios`";
+    first_boot_value_invalid(setting: Word, max: Word) =
+        "the value of {setting} is too long or has a control character; use one line of at most {max} bytes";
+    SYSPREP_NAME_INVALID = "Windows would reject the computer name; use letters, digits and -, and not only digits";
+    SYSPREP_NEEDS_FIRMWARE = "Windows requires `--firmware uefi` or `--firmware bios`; otherwise use `--no-sysprep`";
+    UNATTEND_LACKS_PASSWORD = "it does not use the VM's password; write $AdminPassword$ in it, or omit the password";
     UNATTEND_NEEDS_FIRMWARE =
         "Windows requires `--firmware uefi` or `--firmware bios`; for direct kernel boot, use `--no-unattend`";
     unplugging_disk_holds_file(path: Text) =

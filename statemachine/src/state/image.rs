@@ -422,4 +422,11 @@ maps! {
     /// By VM and NIC id.
     FurtherAddresses: further_addresses as "further_addresses", (VmId, String) => crate::network::FurtherAddresses
         [requires Vm(|(vm, _), _| vm)];
+    /// The seqs of the newest external events, by origin and custom id.
+    ExternalEventId: external_event_ids as "external_event_id", (String, i32) => Seq [];
+    /// Level 13.
+    // Removed with its VM, but the importer creates it before the VM.
+    VmImport: vm_imports as "vm_import", VmId => super::VmImportRecord [outlives Vm];
+    /// The seq of each disk's last overwrite in place, which changes its content but not its top. Level 13.
+    DiskOverwrite: disk_overwrites as "disk_overwrite", DiskId => Seq [cascade Disk];
 }

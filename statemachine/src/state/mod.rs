@@ -41,6 +41,7 @@ mod totp;
 mod upgrade;
 mod users;
 mod vm;
+mod vm_import;
 mod volumes;
 mod webhook;
 
@@ -80,6 +81,7 @@ pub use totp::*;
 pub use upgrade::*;
 pub use users::*;
 pub use vm::*;
+pub use vm_import::*;
 pub use volumes::*;
 pub use webhook::*;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{FirstBoot, State, Vm, VmSpec};
+use super::{FirstBoot, GuestSecret, State, Sysprep, Vm, VmSpec};
 use crate::ids::VmId;
 use crate::storage::DISK_PREFIX;
 
@@ -44,6 +44,7 @@ impl RunOnce {
             spec.boot_order.clone_from(&running.boot_order);
         }
         let (first_boot, unattend) = (running.first_boot.clone(), running.unattend.clone());
+        FirstBootExtras::of(running).apply_to(&mut spec);
         VmSpec { first_boot, names_cards: running.names_cards, unattend, ..spec }
     }
 }
@@ -56,6 +57,40 @@ impl RunOnce {
 pub struct RunInitialization {
     pub first_boot: Option<FirstBoot>,
     pub unattend: Option<String>,
+    pub dns_search: Option<Vec<String>>,
+    pub sysprep: Option<Sysprep>,
+    /// In the order of [`VmSpec::SECRET_FIELDS`].
+    pub secrets: [Option<GuestSecret>; 3],
+}
+
+/// The fields of a spec that complete its cloud-init settings and its unattend file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FirstBootExtras {
+    pub dns_search: Vec<String>,
+    pub sysprep: Sysprep,
+    /// `******` if set, and otherwise empty.
+    #[schema(value_type = String)]
+    pub password: GuestSecret,
+    /// `******` if set, and otherwise empty.
+    #[schema(value_type = String)]
+    pub product_key: GuestSecret,
+    /// `******` if set, and otherwise empty.
+    #[schema(value_type = String)]
+    pub domain_password: GuestSecret,
+}
+
+impl FirstBootExtras {
+    pub(crate) fn of(spec: &VmSpec) -> FirstBootExtras {
+        let [password, product_key, domain_password] = spec.secrets().map(GuestSecret::clone);
+        let (dns_search, sysprep) = (spec.dns_search.clone(), Sysprep::clone(&spec.sysprep));
+        FirstBootExtras { dns_search, sysprep, password, product_key, domain_password }
+    }
+
+    pub(crate) fn apply_to(self, spec: &mut VmSpec) {
+        (spec.dns_search, *spec.sysprep) = (self.dns_search, self.sysprep);
+        (spec.password, spec.product_key) = (self.password, self.product_key);
+        spec.domain_password = self.domain_password;
+    }
 }
 
 impl RunInitialization {
@@ -71,6 +106,17 @@ impl RunInitialization {
         }
         if let Some(unattend) = &self.unattend {
             spec.unattend.clone_from(unattend);
+        }
+        if let Some(domains) = &self.dns_search {
+            spec.dns_search.clone_from(domains);
+        }
+        if let Some(settings) = &self.sysprep {
+            *spec.sysprep = settings.clone();
+        }
+        for (field, secret) in spec.secrets_mut().into_iter().zip(&self.secrets) {
+            if let Some(secret) = secret {
+                field.clone_from(secret);
+            }
         }
     }
 }

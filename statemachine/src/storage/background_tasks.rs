@@ -29,6 +29,7 @@ pub fn due(state: &State, now_ms: u64) -> Vec<Command> {
     }
     due.extend(state.snapshot_schedules.iter().filter_map(|(vm, schedule)| scheduled(state, *vm, *schedule, now_ms)));
     let used_up = state.pool_members.iter().filter(|(vm, _)| state.needs_stateless_reset(**vm) && is_idle(state, **vm));
+    let used_up = used_up.filter(|(vm, _)| !state.is_held_by_import(**vm));
     due.extend(used_up.map(|(vm, _)| StorageCommand::PoolRefresh { vm: *vm }));
     let wanting = state
         .pools
@@ -63,7 +64,7 @@ fn scheduled(state: &State, vm: VmId, schedule: SnapshotSchedule, now_ms: u64) -
     made.retain(|(_, snapshot)| snapshot.kind == SnapshotKind::Scheduled);
     let is_due = made.last().is_none_or(|(_, last)| now_ms >= last.at_ms + u64::from(schedule.every_minutes) * 60_000);
     match made.first() {
-        _ if !is_idle(state, vm) => None,
+        _ if !is_idle(state, vm) || state.is_held_by_import(vm) => None,
         Some((oldest, _)) if made.len() > usize::from(schedule.keep) => {
             Some(StorageCommand::SnapshotRemove { vm, snapshot: *oldest })
         }
@@ -77,7 +78,7 @@ pub(crate) fn lacks_members(state: &State, name: &str, pool: &VmPool) -> bool {
 }
 
 pub(crate) fn to_prestart(state: &State, name: &str) -> Option<VmId> {
-    let free = state.members_of(name).filter(|(_, member)| !member.taken);
+    let free = state.members_of(name).filter(|(id, member)| !member.taken && !state.is_held_by_import(*id));
     let free = free.filter_map(|(id, _)| Some((id, state.vms.get(&id)?)));
     let (running, down): (Vec<_>, Vec<_>) = free.partition(|(_, vm)| vm.desired == Desired::Running);
     let startable = down.into_iter().filter(|(id, vm)| vm.permit.is_none() && !state.waits_for_storage(*id, vm));

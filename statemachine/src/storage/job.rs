@@ -131,11 +131,14 @@ pub enum JobStep {
         base: VolumeId,
         copy: NewVolume,
     },
-    /// A client writes to `staged`, a raw copy of the disk, until it commits the job. Level 12.
+    /// A client writes to `staged` until it commits the job: a raw copy of the disk, or from level 13 an image file or
+    /// the disk's top. Level 12.
     Overwrite {
         disk: DiskId,
         staged: VolumeId,
     },
+    /// The job was canceled during a write to the disk's top, and ends with that write. Level 13.
+    Drain,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -169,17 +172,20 @@ pub enum Source {
     Backup(Box<BackupSource>),
     /// Level 12.
     Changes(Box<BackupChanges>),
+    /// The image file of an overwrite. Level 13.
+    Staged(Box<super::StagedImage>),
 }
 
 impl JobStep {
-    /// The highest feature level of the disk definitions in the steps.
+    /// The highest feature level of the steps and of their disk definitions.
     pub(crate) fn content_level(steps: &[JobStep]) -> u32 {
         let volumes = steps.iter().flat_map(|step| match step {
             JobStep::Make { volumes, .. } => &volumes[..],
             JobStep::Fetch { copy, .. } => std::slice::from_ref(copy),
             _ => &[],
         });
-        volumes.map(|new| new.source.content_level()).max().unwrap_or(1)
+        let of_drain = steps.contains(&JobStep::Drain).then_some(super::OVERWRITE_MODE_LEVEL);
+        volumes.map(|new| new.source.content_level()).chain(of_drain).max().unwrap_or(1)
     }
 }
 
@@ -387,6 +393,15 @@ impl Job {
             _ => None,
         }
     }
+
+    /// The image of an overwrite that takes an image file.
+    pub fn staged_image(&self) -> Option<&Image> {
+        let JobStep::Make { volumes, .. } = self.steps.last()? else { return None };
+        match &volumes.first()?.source {
+            Source::Staged(staged) => Some(&staged.image),
+            _ => None,
+        }
+    }
 }
 
 impl JobKind {
@@ -401,13 +416,18 @@ impl JobKind {
 
 impl Source {
     fn content_level(&self) -> u32 {
-        if let Source::Path(disk) = self { disk.feature_level() } else { 1 }
+        match self {
+            Source::Path(disk) => disk.feature_level(),
+            Source::Staged(_) => super::OVERWRITE_MODE_LEVEL,
+            _ => 1,
+        }
     }
 
     fn volume(&self) -> Option<VolumeId> {
         match self {
             Source::Over(volume) | Source::Copy(volume) => Some(*volume),
             Source::Changes(changes) => Some(changes.over),
+            Source::Staged(staged) => staged.volume,
             _ => None,
         }
     }
@@ -538,13 +558,14 @@ impl State {
     }
 
     /// A move waits for earlier jobs on other disks of its VM, and a complete mirror for the commit of its migration.
-    /// A live restore switches volumes only after a starting guest has opened them.
+    /// A live restore switches volumes only after a starting guest has opened them. A draining job has no work left.
     pub fn is_queued(&self, job: &Job) -> bool {
         let is_behind = || self.jobs.values().find(|it| it.vm == job.vm).is_some_and(|first| first != job);
         let is_starting =
             |vm: &Vm| vm.permit.is_some() && vm.observed.is_none_or(|it| it.status == GuestStatus::PoweringUp);
         match job.mirror() {
             Some((_, phase)) => phase != MirrorPhase::Copying,
+            None if job.is_draining() => true,
             // LUNs may have no space for another copy until that of the failed attempt is deleted.
             None if let Some(JobStep::Fetch { copy, .. }) = job.steps.first() => {
                 self.domains.get(&copy.domain).is_some_and(|domain| domain.place.is_block())

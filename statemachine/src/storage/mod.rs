@@ -26,6 +26,7 @@ pub mod extents;
 pub mod job;
 mod merge_failure;
 pub mod mirror;
+mod overwrite;
 pub mod snapshot;
 mod split;
 pub mod template;
@@ -36,6 +37,7 @@ pub use disk::*;
 pub use domain::*;
 pub use job::*;
 pub use mirror::*;
+pub use overwrite::*;
 pub use snapshot::*;
 pub use template::*;
 

@@ -62,9 +62,22 @@ impl<'a> Usage<'a> {
         self.state.volumes.iter().filter(|(id, _)| !self.is_needed(**id)).map(|(id, volume)| (*id, volume))
     }
 
+    /// The volumes that back a needed volume of another disk, each with that disk. A merge or a move would replace them
+    /// without the guest of that disk reopening it.
+    pub(crate) fn shared(&self) -> BTreeMap<VolumeId, DiskId> {
+        let (volumes, mut shared) = (&self.state.volumes, BTreeMap::new());
+        for child in self.needed.keys().filter_map(|id| volumes.get(id)) {
+            let parent = child.parent.filter(|id| volumes.get(id).is_some_and(|parent| parent.disk != child.disk));
+            let chain = parent.and_then(|id| self.state.chain(id)).into_iter().flatten();
+            shared.extend(chain.map(|(id, _)| (id, child.disk)));
+        }
+        shared
+    }
+
     /// The possible merges, as (disk, child, parent).
     pub fn merges(&self) -> impl Iterator<Item = (DiskId, VolumeId, VolumeId)> {
-        self.needed.keys().filter(|id| !self.busy.contains(id)).filter_map(|id| {
+        let shared = self.shared();
+        self.needed.keys().filter(move |id| !self.busy.contains(id) && !shared.contains_key(id)).filter_map(|id| {
             let child = self.state.volumes.get(id)?;
             let under = child.parent.filter(|parent| !self.named.contains(parent) && !self.busy.contains(parent))?;
             let parent = self.state.volumes.get(&under).filter(|_| self.needed.get(&under) == Some(&1))?;

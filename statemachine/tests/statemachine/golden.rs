@@ -314,6 +314,19 @@ fn samples() -> Vec<Event> {
         }
         .into(),
         NicCaptureStarted { vm, nic: text() }.into(),
+        statemachine::event::ExternalEventRecorded {
+            origin: text(),
+            custom_id: Some(-7),
+            severity: statemachine::command::EventSeverity::Alert,
+            message: text(),
+            vm: Some(vm),
+            host: Some(host),
+            cluster: None,
+            data_center: None,
+            domain: None,
+            template: None,
+        }
+        .into(),
         GuestAccessRequested {
             vm,
             operation: statemachine::command::GuestOperation::SetPassword,
@@ -445,7 +458,14 @@ fn samples() -> Vec<Event> {
         JobOwnerRecorded { job: JobId(9), user: Account::user("ann").unwrap() }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),
-        VmRunOnceInitialized { vm, first_boot: Some(Box::default()), names_nics: true, unattend: text() }.into(),
+        VmRunOnceInitialized {
+            vm,
+            first_boot: Some(Box::default()),
+            names_nics: true,
+            unattend: text(),
+            extras: Box::default(),
+        }
+        .into(),
         VmPermitChanged { vm, epoch: Epoch(42), host, counter: 14, release: ReleaseClass::Lease }.into(),
         VmObservedDiskFault { vm, epoch: Epoch(42), host, counter: 13, fault: Some(disk_fault()) }.into(),
         MigrationStarted {
@@ -565,6 +585,7 @@ fn samples() -> Vec<Event> {
     .chain(world::topology::events(vm))
     .chain(world::backup::events(vm))
     .chain(world::host_devices::events(vm))
+    .chain(world::vm_imports::events(vm))
     .chain([Event::from(HostCapabilitiesReported {
         host,
         capabilities: vec![crate::host_capability_rules::missing("landlock")],

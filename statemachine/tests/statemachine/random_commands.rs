@@ -138,6 +138,27 @@ fn random_sequences_never_give_two_vms_one_host_device() {
 }
 
 #[test]
+fn random_sequences_never_start_a_vm_that_its_import_holds() {
+    let mut runner = proptest::test_runner::TestRunner::deterministic();
+    let strategy = prop::collection::vec(world::vm_imports::step(), 250);
+    let mut starts = 0;
+    for _ in 0..40 {
+        let steps = strategy.new_tree(&mut runner).expect("a strategy without filters").current();
+        let mut fold = Fold::default();
+        for sealed in run(&steps).log {
+            for event in sealed.open().expect("what was decided decodes").events {
+                let statemachine::Event::VmPermitGranted(granted) = event else { continue };
+                let Some(record) = fold.state.vm_imports.get(&granted.vm) else { continue };
+                assert_eq!(record.phase, statemachine::state::VmImportPhase::Moved);
+                starts += 1;
+            }
+            fold.apply_sealed(&sealed).expect("what was decided applies");
+        }
+    }
+    assert!(starts > 5, "only {starts} imported VMs were started");
+}
+
+#[test]
 fn random_sequences_reach_permits_exits_and_reboots() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let strategy = prop::collection::vec(world::step(), 150);
@@ -156,12 +177,13 @@ fn random_sequences_reach_permits_exits_and_reboots() {
     // a completed evacuation first, which `placement_rules.rs` tests.
     let tested_elsewhere = ["FeatureLevelActivated", "HostGuestsCalledBack"];
     // `storage_simulation/` tests storage events, with hosts that run the jobs, and `backup_rules.rs` those of backups.
-    // Projects need storage too, and have `project_rules/`. Host devices have their own steps.
+    // Projects need storage too, and have `project_rules/`. Host devices and imports have their own steps.
     let storage = [
         world::storage::events(),
         world::backup::events(Default::default()),
         world::projects::events(Default::default()),
         world::host_devices::events(Default::default()),
+        world::vm_imports::events(Default::default()),
     ]
     .concat();
     let storage: Vec<_> = storage.iter().map(statemachine::Event::kind).collect();
@@ -177,6 +199,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "SignInFailed",
         "AuditRecordsDropped",
         "GuestAccessRequested",
+        "ExternalEventRecorded",
         "SiteCertificateChanged",
         "SiteCertificateRemoved",
         "TotpEnabled",

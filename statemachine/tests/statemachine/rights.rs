@@ -250,6 +250,8 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             .into(),
         InventoryCommand::VmMetadataSet { vm, change: VmMetadataChange::default() }.into(),
         InventoryCommand::VmReboot { vm }.into(),
+        InventoryCommand::ExternalEventRecord { event: Default::default() }.into(),
+        InventoryCommand::PoolVmAdd { pool: text(), vm, is_taken: true, allows_reset: true }.into(),
         InventoryCommand::GuestAccess {
             vm,
             operation: statemachine::command::GuestOperation::SetPassword,
@@ -299,6 +301,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     .chain(world::network_paths::commands(host))
     .chain(world::topology::commands(vm))
     .chain(world::host_devices::commands(host, boot))
+    .chain(world::vm_imports::commands(vm))
     .chain(world::backup::commands(host, vm).into_iter().map(Command::from))
     .collect()
 }
@@ -411,6 +414,7 @@ fn permissions_match_the_golden_table() {
                 command => format!("Auth {}", variant(command)),
             },
             Command::HostNetwork(command) => format!("HostNetwork {}", variant(command)),
+            Command::VmImport(command) => format!("VmImport {}", variant(command)),
             Command::HostDevice(command) => format!("HostDevice {}", variant(command)),
             _ => variant(command),
         };

@@ -243,7 +243,7 @@ fn initialize_with(vm: VmId, cdroms: &[&str], initialization: RunInitialization)
 
 fn initialize(vm: VmId, cdroms: &[&str]) -> Command {
     let first_boot = Some(FirstBoot { user_data: Some(ONE_TIME_DATA.to_owned()), ..FirstBoot::default() });
-    initialize_with(vm, cdroms, RunInitialization { first_boot, unattend: None })
+    initialize_with(vm, cdroms, RunInitialization { first_boot, ..Default::default() })
 }
 
 fn running_spec(cluster: &Cluster, vm: VmId) -> &VmSpec {
@@ -304,7 +304,7 @@ fn an_initialization_is_validated_and_needs_an_admin_and_feature_level_13() {
     let vm_admin = site.user("ann", UserRole::Admin, Scope::Vm(web));
     assert_rejected(site.submit(&operator, initialize(web, &[])), "the role admin");
     assert_rejected(site.submit(&vm_admin, initialize(web, &["disk:rescue.iso"])), "admin on the cluster");
-    let invalid = RunInitialization { first_boot: None, unattend: Some("<".to_owned()) };
+    let invalid = RunInitialization { unattend: Some("<".to_owned()), ..Default::default() };
     assert_rejected(site.root(initialize_with(web, &[], invalid)), "unattend file");
     site.submit(&vm_admin, initialize(web, &[])).unwrap();
 

@@ -5,7 +5,6 @@ use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -60,8 +59,7 @@ impl fmt::Debug for Networks {
 
 impl Networks {
     pub fn new(config: &Config, host: HostId, fold: watch::Receiver<Arc<Fold>>) -> Networks {
-        let netd =
-            std::env::current_exe().unwrap_or_else(|_| PathBuf::from("/usr/bin/hostd")).with_file_name("quorate-netd");
+        let netd = common::program::sibling("quorate-netd");
         let overlay =
             Overlay::new(overlay::Config { host, listen: config.listen(), run_dir: config.run_dir.clone(), netd });
         Networks(Some(Arc::new(Shared {

@@ -1,8 +1,8 @@
 //! Builds the cloud-init seed disk from a VM's definition. The result must be identical on every host, because a
 //! migration's target rebuilds it.
 
-use seed::{Seed, SeedError};
-use statemachine::first_boot;
+use seed::SeedError;
+use statemachine::first_boot::{self, PlainSecrets};
 use statemachine::ids::VmId;
 use statemachine::state::{FirstBoot, VmSpec};
 use thiserror::Error;
@@ -21,13 +21,18 @@ pub enum FirstBootError {
     Definition(#[from] first_boot::FirstBootError),
     #[error("cloud-init: {0}")]
     Seed(#[from] SeedError),
+    #[error("{0}")]
+    Secrets(String),
 }
 
 /// The seed disk image.
-pub fn image(vm: VmId, spec: &VmSpec, first_boot: &FirstBoot) -> Result<Vec<u8>, FirstBootError> {
-    let seed = first_boot::seed(first_boot, vm, &spec.nics)?;
-    let seed = Seed { instance_id: spec.instance_id_of(vm).to_string(), ..seed };
-    Ok(seed::image_in(first_boot::form(spec), &seed)?)
+pub fn image(
+    vm: VmId,
+    spec: &VmSpec,
+    first_boot: &FirstBoot,
+    secrets: &PlainSecrets,
+) -> Result<Vec<u8>, FirstBootError> {
+    Ok(first_boot::seed_image(first_boot, vm, spec, secrets)?)
 }
 
 /// The VMM configuration of the seed disk.
@@ -80,6 +85,10 @@ mod tests {
     fn spec() -> VmSpec {
         let mac = Some(MacAddr::new(2, 0, 0, 0, 0, 1));
         VmSpec { nics: vec![Nic { mac, ..Nic::new("lan", "br0") }], ..VmSpec::default() }
+    }
+
+    fn image(vm: VmId, spec: &VmSpec, first_boot: &FirstBoot) -> Result<Vec<u8>, FirstBootError> {
+        super::image(vm, spec, first_boot, &PlainSecrets::default())
     }
 
     fn build(vm: u128, first_boot: &FirstBoot) -> Result<Vec<u8>, FirstBootError> {

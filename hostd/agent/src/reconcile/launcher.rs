@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use common::atomic_file::directory_of;
+use statemachine::first_boot::{PlainSecrets, unattend_file};
 use statemachine::ids::{Epoch, VmId};
 use statemachine::state::{ReleaseClass, VmSpec};
 use thiserror::Error;
@@ -144,6 +145,17 @@ pub struct Launcher {
 impl Launcher {
     /// Starts the VMM. On return a process holds the lock; its control socket shows whether the guest runs.
     pub fn launch(&self, identity: &GuestIdentity, spec: &VmSpec) -> Result<(), LaunchError> {
+        let secrets = (!spec.has_secrets()).then(PlainSecrets::default);
+        self.launch_with(identity, spec, &secrets.ok_or_else(|| "the guest's secrets are not decrypted".to_owned()))
+    }
+
+    /// A failure in `secrets` is reported only after it is certain that no process of the VM is alive.
+    pub(super) fn launch_with(
+        &self,
+        identity: &GuestIdentity,
+        spec: &VmSpec,
+        secrets: &Result<PlainSecrets, String>,
+    ) -> Result<(), LaunchError> {
         let run_dir = RunDir::of(&self.vms_dir, identity.vm);
         let group = self.groups.of(identity.vm);
         let user = GuestUser::of(identity.vm);
@@ -156,6 +168,7 @@ impl Launcher {
         if self.marks.contains(identity.vm, identity.epoch) {
             return Err(LaunchError::Used);
         }
+        let secrets = secrets.as_ref().map_err(|why| FirstBootError::Secrets(why.clone()))?;
         self.marks.prepare_for(identity.vm, user)?;
         let mark = self.marks.path(identity.vm, identity.epoch);
         let places = GuestPaths { run_dir: run_dir.of_process(), mark };
@@ -177,11 +190,11 @@ impl Launcher {
             drive.medium.iter_mut().for_each(|medium| medium.name.clone_from(image));
         }
         if let Some(first_boot) = &spec.first_boot {
-            run_dir.write_seed(&lock, &first_boot::image(identity.vm, spec, first_boot)?)?;
+            run_dir.write_seed(&lock, &first_boot::image(identity.vm, spec, first_boot, secrets)?)?;
             config.disks.push(first_boot::disk(&run_dir));
         }
-        if !spec.unattend.is_empty() {
-            run_dir.write_unattend(&lock, &seed::unattend::image(&spec.unattend))?;
+        if let Some(text) = unattend_file(spec, secrets) {
+            run_dir.write_unattend(&lock, &seed::unattend::image(&text))?;
             config.cdroms.push(first_boot::unattend_drive(&run_dir));
         }
         if let Some(variables) = config.variables().filter(|_| identity.incoming.is_none()) {

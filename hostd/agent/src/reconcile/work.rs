@@ -359,7 +359,8 @@ async fn start(launcher: Launcher, identity: GuestIdentity, spec: Arc<VmSpec>) -
     }
     let launched = {
         let launcher = launcher.clone();
-        blocking(move || launcher.launch(&identity, &spec)).await
+        let secrets = hostd_node::guest_secrets::fetch(&*launcher.cluster, vm, &spec).await;
+        blocking(move || launcher.launch_with(&identity, &spec, &secrets)).await
     };
     match launched {
         None => WorkResult::NotStarted { epoch },

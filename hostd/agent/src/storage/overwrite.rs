@@ -1,25 +1,30 @@
-//! Handles one write of an overwrite, as an attempt of its job. Each write is durable when it returns, so the next one
-//! can go through any host.
+//! Handles one request of an overwrite, as an attempt of its job. Its writes are durable when it returns, so the next
+//! one can go through any host.
 
+use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use hostd_api::storage::OverwriteRange;
-use hostd_api::storage::frames::{Decoder, Frame};
-use statemachine::Seq;
+use hostd_api::storage::frames::{Decoder, Frame, SECTOR_BYTES};
 use statemachine::command::StorageReport;
-use statemachine::storage::{JobId, Outcome};
-use storage::reserve::Reserve;
-use storage::staged::StagedWriter;
+use statemachine::storage::{JobId, Outcome, Progress, VolumeId};
+use statemachine::{Seq, State};
+use storage::work::{Permit, RangeWriter, Work};
 use storage::{Error, Result};
 use tokio::runtime::Handle;
 
 use super::upload::{IDLE_TIMEOUT_S, ZERO_STEP_BYTES};
-use super::{Storage, StorageSubject, apart, worker};
+use super::{Storage, StorageSubject, apart, worker, write_ahead};
 
 const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How often a request that waits for its body checks whether its job was canceled.
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+type Body = BoxStream<'static, io::Result<Bytes>>;
 
 pub async fn write(
     storage: &Arc<Storage>,
@@ -27,6 +32,19 @@ pub async fn write(
     range: OverwriteRange,
     body: impl Stream<Item = Bytes> + Send + Unpin + 'static,
 ) -> Result {
+    run(storage, job, Some(range), body.map(Ok).boxed()).await
+}
+
+/// Writes a body of ascending frames. The gaps between them keep their content.
+pub async fn write_frames(
+    storage: &Arc<Storage>,
+    job: JobId,
+    body: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+) -> Result {
+    run(storage, job, None, body.boxed()).await
+}
+
+async fn run(storage: &Arc<Storage>, job: JobId, range: Option<OverwriteRange>, body: Body) -> Result {
     // A job has one attempt at a time, so parallel requests wait for each other.
     let claim = loop {
         match storage.claim(vec![StorageSubject::Job(job)], true) {
@@ -37,11 +55,9 @@ pub async fn write(
     let runtime = Handle::current();
     // The thread ends its attempt even if this request is dropped.
     apart(move || {
-        let (claim, mut body) = (claim, body);
+        let claim = claim;
         let storage = &claim.0;
-        if !storage.log.fold().state.jobs.get(&job).is_some_and(|job| job.waits_for_client()) {
-            return Err(Error::Refused(format!("job {job} accepts no writes now; see `quorate job list --all`")));
-        }
+        check_accepts_writes(storage, job)?;
         let token = storage.log.report_blocking(StorageReport::Take { job }).map_err(|error| {
             match storage.log.fold().state.attempts.values().any(|attempt| attempt.job == job) {
                 true => Error::Refused(format!(
@@ -51,9 +67,7 @@ pub async fn write(
                 false => error,
             }
         })?;
-        let timeout = Duration::from_secs(IDLE_TIMEOUT_S.into());
-        let mut next = || runtime.block_on(async { tokio::time::timeout(timeout, body.next()).await }).ok().flatten();
-        let written = attempt(storage, token, range, &mut next);
+        let written = WriteAttempt { storage, job, token, runtime }.run(range, body);
         // Only the client knows which write is the last.
         storage.log.end(token, &Outcome::Interrupted);
         written
@@ -61,50 +75,129 @@ pub async fn write(
     .await
 }
 
-fn attempt(storage: &Storage, token: Seq, range: OverwriteRange, next: &mut dyn FnMut() -> Option<Bytes>) -> Result {
-    let (fold, OverwriteRange { start, length, zero }) = (storage.log.fold(), range);
-    let current = fold.state.current_attempt(token).filter(|(_, job)| job.waits_for_client());
-    let staged = current.and_then(|(attempt, _)| attempt.written().next()).ok_or(Error::Interrupted)?;
-    let volume = fold.state.volumes.get(&staged).ok_or(Error::Interrupted)?;
-    let end = start.checked_add(length).filter(|end| *end <= volume.bytes);
-    let end = end.ok_or_else(|| Error::Refused(format!("the range exceeds the disk's {} bytes", volume.bytes)))?;
-    let file = StagedWriter::open(&storage.volumes.layer(staged, volume)?.path, volume.bytes)?;
-    let mut before_write = |bytes: u64| {
-        worker::check(storage, token)?;
-        // On LUNs all space is allocated before the first byte.
-        match volume.extents.is_empty() {
-            true => Reserve::of(&storage.volumes, &storage.log.fold().state, volume.domain)?.check(bytes),
-            false => Ok(()),
-        }
-    };
-    let wrong_length = || Error::Refused(format!("the body does not have {length} bytes; send the range again"));
-    let mut done = start;
-    let mut write_frame = |frame: Frame| {
-        done = frame.range().end;
-        worker::check(storage, token)?;
-        match frame {
-            _ if done > end => Err(wrong_length()),
-            Frame::Data { offset, data } => before_write(data.len() as u64).and_then(|()| file.write(offset, &data)),
-            Frame::Zeros(range) => file.zero(range, &mut before_write),
-        }
-    };
-    let written = if zero {
-        let mut steps = (start..end).step_by(ZERO_STEP_BYTES as usize);
-        steps.try_for_each(|at| write_frame(Frame::Zeros(at..end.min(at + ZERO_STEP_BYTES))))
-    } else {
-        decode(start, next, &mut write_frame)
-    };
-    // Also after an error: data that stayed in the page cache could overwrite a later write through another host.
-    written.and(file.sync())?;
-    if done == end { worker::check(storage, token) } else { Err(wrong_length()) }
+fn check_accepts_writes(storage: &Storage, job: JobId) -> Result {
+    match storage.log.fold().state.jobs.get(&job).is_some_and(|job| job.waits_for_client()) {
+        true => Ok(()),
+        false => Err(Error::Refused(format!("job {job} accepts no writes now; see `quorate job list --all`"))),
+    }
 }
 
-fn decode(start: u64, next: &mut dyn FnMut() -> Option<Bytes>, write: &mut dyn FnMut(Frame) -> Result) -> Result {
-    let (mut decoder, mut frames) = (Decoder::plain(start), Vec::new());
-    while let Some(chunk) = next() {
-        decoder.push(&chunk, &mut frames).map_err(|error| Error::Refused(error.to_string()))?;
-        frames.drain(..).try_for_each(&mut *write)?;
+struct WriteAttempt<'a> {
+    storage: &'a Storage,
+    job: JobId,
+    token: Seq,
+    runtime: Handle,
+}
+
+impl Permit for WriteAttempt<'_> {
+    fn state(&self) -> State {
+        self.storage.log.fold().state.clone()
     }
-    decoder.flush(&mut frames);
-    frames.into_iter().try_for_each(write)
+
+    /// The attempt of a draining job may finish its batch, because killing qemu-io would leak clusters.
+    fn go_on(&self, _: Progress) -> Result {
+        worker::check(self.storage, self.token)
+    }
+
+    fn grow(&self, volume: VolumeId, bytes: u64) -> Result {
+        self.storage.log.report_blocking(StorageReport::Grow { volume, bytes }).map(|_| self.wait_for_metadata())
+    }
+}
+
+impl WriteAttempt<'_> {
+    /// Without a `range`, the body consists of frames.
+    fn run(&self, range: Option<OverwriteRange>, body: Body) -> Result {
+        let state = self.state();
+        let current = state.current_attempt(self.token).filter(|(_, job)| job.waits_for_client());
+        let (attempt, job) = current.ok_or(Error::Interrupted)?;
+        let target = attempt.written().next().ok_or(Error::Interrupted)?;
+        let size_bytes = state.volumes.get(&target).ok_or(Error::Interrupted)?.bytes;
+        let beyond = || Error::Refused(format!("the range exceeds the disk's {size_bytes} bytes"));
+        let wrong_length =
+            |length| Error::Refused(format!("the body does not have {length} bytes; send the range again"));
+        let (start, end) = match range {
+            Some(it) => {
+                (it.start, it.start.checked_add(it.length).filter(|end| *end <= size_bytes).ok_or_else(beyond)?)
+            }
+            None => (0, size_bytes),
+        };
+        self.wait_for_metadata();
+        let work = Work { volumes: &self.storage.volumes, permit: self };
+        let (mut writer, mut done) = (work.range_writer(target)?, start);
+        let mut write = |frame: Frame| {
+            let first = frame.range().start;
+            done = frame.range().end;
+            match range {
+                Some(it) if done > end => Err(wrong_length(it.length)),
+                None if done > end => Err(beyond()),
+                None if !(first | done).is_multiple_of(SECTOR_BYTES) => {
+                    Err(Error::Refused(format!("the frame at offset {first} is not aligned to {SECTOR_BYTES} bytes")))
+                }
+                _ => self.write_frame(&mut writer, frame),
+            }
+        };
+        let written = match range {
+            Some(OverwriteRange { zero: true, .. }) => write(Frame::Zeros(start..end)),
+            Some(_) => self.decode(Decoder::plain(start), body, &mut write),
+            None => self.decode(Decoder::with_gaps(), body, &mut write),
+        };
+        written.and(writer.finish())?;
+        if let Some(it) = range.filter(|_| done != end) {
+            return Err(wrong_length(it.length));
+        }
+        // An image file ends with its highest write, which the conversion needs to detect a truncated one.
+        if job.staged_image().is_some() && done > job.progress.done_bytes.max(start) {
+            let progress = Progress { done_bytes: done, total_bytes: size_bytes };
+            self.storage.log.report_blocking(StorageReport::Progress { token: self.token, progress })?;
+        }
+        self.check()
+    }
+
+    fn check(&self) -> Result {
+        check_accepts_writes(self.storage, self.job).and_then(|()| worker::check(self.storage, self.token))
+    }
+
+    /// Like a guest, a write in place needs the metadata of its top first.
+    fn wait_for_metadata(&self) {
+        let state = self.state();
+        if let Some(disk) = state.jobs.get(&self.job).and_then(|job| state.disk_written_in_place(job)) {
+            write_ahead::of_guest(&self.storage.volumes, &state, &[disk]);
+        }
+    }
+
+    fn write_frame(&self, writer: &mut RangeWriter<'_>, frame: Frame) -> Result {
+        match frame {
+            Frame::Data { offset, data } => self.check().and_then(|()| writer.write(offset, &data)),
+            Frame::Zeros(range) => range
+                .clone()
+                .step_by(ZERO_STEP_BYTES as usize)
+                .try_for_each(|at| self.check().and_then(|()| writer.zero(at..range.end.min(at + ZERO_STEP_BYTES)))),
+        }
+    }
+
+    fn decode(&self, mut decoder: Decoder, mut body: Body, write: &mut dyn FnMut(Frame) -> Result) -> Result {
+        let mut frames = Vec::new();
+        while let Some(chunk) = self.next_chunk(&mut body)? {
+            decoder.push(&chunk, &mut frames).map_err(|error| Error::Refused(error.to_string()))?;
+            frames.drain(..).try_for_each(&mut *write)?;
+        }
+        decoder.flush(&mut frames);
+        frames.into_iter().try_for_each(write)?;
+        if decoder.is_within_frame() { Err(incomplete_body()) } else { Ok(()) }
+    }
+
+    fn next_chunk(&self, body: &mut Body) -> Result<Option<Bytes>> {
+        let started = Instant::now();
+        while started.elapsed() < Duration::from_secs(IDLE_TIMEOUT_S.into()) {
+            match self.runtime.block_on(async { tokio::time::timeout(CANCEL_POLL_INTERVAL, body.next()).await }) {
+                Ok(chunk) => return chunk.transpose().map_err(|_| incomplete_body()),
+                Err(_) => check_accepts_writes(self.storage, self.job)?,
+            }
+        }
+        Err(incomplete_body())
+    }
+}
+
+fn incomplete_body() -> Error {
+    Error::Refused("the request body is incomplete; send it again".to_owned())
 }

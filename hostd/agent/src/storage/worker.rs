@@ -218,7 +218,7 @@ impl Run<'_> {
                 self.state().backup_volumes.get(parent).map_or(Ok(()), |it| backup::mounts::mount(self.storage, it))?;
                 work.overlay(volume, *parent).map(Some)
             }
-            Source::Unwritten | Source::Upload(_) => work.unwritten(volume).map(|_| None),
+            Source::Unwritten | Source::Upload(_) | Source::Staged(_) => work.unwritten(volume).map(|_| None),
             Source::Copy(from) => work.copy(*from, volume).map(Some),
             Source::Path(disk) if self.is_new_variables(volume, disk) => work.empty(volume).map(|()| None),
             Source::Path(disk) => self.adopt(work, disk, volume).map(Some),

@@ -90,7 +90,7 @@ impl From<BackupStatus> for BackupSummary {
 
 impl BackupStatus {
     pub fn of(state: &State, now_ms: u64) -> BackupStatus {
-        let permanent = state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id) && state.may_run_here(**id));
+        let permanent = state.vms.iter().filter(|(id, _)| state.needs_backups(**id));
         let mut vms: Vec<_> = permanent.map(|(id, vm)| VmBackupStatus::of(state, *id, vm, now_ms)).collect();
         vms.sort_by(|a, b| b.coverage.cmp(&a.coverage).then_with(|| natural::cmp(&a.name, &b.name)));
         let attached: BTreeSet<DiskId> = state.vms.values().flat_map(|vm| disks_of(&vm.spec)).collect();

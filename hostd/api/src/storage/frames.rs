@@ -8,7 +8,8 @@
 //! 24       for kind 1, `length` bytes of data: at most 4 MiB
 //! ```
 //!
-//! Numbers are big-endian. The receiver verifies a frame before it writes it.
+//! Numbers are big-endian. The receiver verifies a frame before it writes it. The frames of an overwrite ascend,
+//! but may leave gaps.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,6 +23,8 @@ pub const DATA_MAX_BYTES: usize = 4 << 20;
 pub const ZERO_BLOCK_BYTES: usize = 64 << 10;
 /// What `O_DIRECT` requires of addresses, offsets and lengths.
 pub const ALIGNMENT: usize = 4096;
+/// The alignment of the frames of an overwrite.
+pub const SECTOR_BYTES: u64 = 512;
 
 const HEADER_BYTES: usize = 24;
 const CHECKSUM_AT: usize = 20;
@@ -130,6 +133,7 @@ pub struct Decoder {
     /// Where the frame that is being read starts.
     offset: u64,
     is_plain: bool,
+    allows_gaps: bool,
     header: Vec<u8>,
     /// With the number of bytes that have arrived.
     data: Option<(Buffer, usize)>,
@@ -138,7 +142,18 @@ pub struct Decoder {
 
 impl Decoder {
     pub fn new(offset: u64) -> Decoder {
-        Decoder { pool: BufferPool::default(), offset, is_plain: false, header: Vec::new(), data: None, checksum: 0 }
+        let (pool, header) = (BufferPool::default(), Vec::new());
+        Decoder { pool, offset, is_plain: false, allows_gaps: false, header, data: None, checksum: 0 }
+    }
+
+    /// For frames that ascend, but need not be consecutive.
+    pub fn with_gaps() -> Decoder {
+        Decoder { allows_gaps: true, ..Decoder::new(0) }
+    }
+
+    /// Whether a body that ends here is truncated.
+    pub fn is_within_frame(&self) -> bool {
+        !self.header.is_empty()
     }
 
     /// For a body that is the content itself, without headers and checksums.
@@ -196,6 +211,9 @@ impl Decoder {
     fn finish_header(&mut self, frames: &mut Vec<Frame>) -> Result<(), FrameError> {
         let (offset, len, kind) = (self.field(0..8), self.field(8..16), self.field(16..CHECKSUM_AT));
         self.checksum = crc32c::crc32c(&self.header[..CHECKSUM_AT]);
+        if self.allows_gaps {
+            self.offset = self.offset.max(offset);
+        }
         match (kind, offset.checked_add(len).filter(|_| offset == self.offset && len > 0)) {
             (0, Some(end)) => frames.push(self.verified(Frame::Zeros(offset..end))?),
             (1, Some(_)) if len <= DATA_MAX_BYTES as u64 => self.data = Some((self.pool.take(len as usize), 0)),
@@ -258,6 +276,13 @@ mod tests {
             }
         }
         assert_eq!(decode(Decoder::new(4), &body, 7).1, Err(FrameError::Header(4)));
+    }
+
+    #[test]
+    fn frames_with_gaps_must_ascend() {
+        let frames = [Frame::Zeros(512..1024), Frame::Zeros(4096..8192), Frame::Zeros(7680..8704)];
+        let body: Vec<u8> = frames.clone().into_iter().flat_map(Frame::encode).flatten().collect();
+        assert_eq!(decode(Decoder::with_gaps(), &body, 7), (frames[..2].to_vec(), Err(FrameError::Header(8192))));
     }
 
     #[test]

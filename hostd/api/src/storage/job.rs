@@ -41,6 +41,8 @@ pub struct JobView {
 impl JobView {
     /// The `detail` of an overwrite between its first copy and its commit.
     pub const ACCEPTS_WRITES: &str = "accepting writes; canceling the job leaves the disk unchanged";
+    /// The `detail` of an overwrite in place.
+    pub const WRITES_IN_PLACE: &str = "accepting writes in place; canceling the job keeps them";
 
     pub fn of(state: &State, id: JobId) -> Option<JobView> {
         if let Some(job) = state.jobs.get(&id) {
@@ -65,6 +67,11 @@ impl JobView {
     fn in_progress(state: &State, id: JobId, job: &Job) -> JobView {
         let running_on = job.attempt.and_then(|token| state.attempts.get(&token)).map(|attempt| attempt.host);
         let detail = match running_on.or_else(|| state.worker(job)) {
+            _ if job.is_draining() => state.attempts.values().find(|it| it.job == id).map(|it| {
+                let host = host_name(state, it.host);
+                format!("canceled, but host {host} may still write to the disk; if it has failed, restart or remove it")
+            }),
+            _ if state.disk_written_in_place(job).is_some() => Some(JobView::WRITES_IN_PLACE.to_owned()),
             _ if job.waits_for_client() && job.kind == JobKind::Overwrite => Some(JobView::ACCEPTS_WRITES.to_owned()),
             _ if job.waits_for_client() && running_on.is_none() => Some(reasons::upload_incomplete(&job.subject)),
             None => Some("no host is the SPM; see `quorate host list`".to_owned()),

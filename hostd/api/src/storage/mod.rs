@@ -2,6 +2,7 @@
 //!
 //! A write that starts a job returns immediately. Its `seq` is the job id; poll `GET /v1/jobs/{seq}` for progress.
 
+mod content;
 mod disk;
 mod domain;
 pub mod find;
@@ -9,13 +10,16 @@ pub mod frames;
 mod job;
 mod role;
 mod snapshot;
+mod snapshot_details;
 mod template;
 
+pub use content::*;
 pub use disk::*;
 pub use domain::*;
 pub use job::*;
 pub use role::*;
 pub use snapshot::*;
+pub use snapshot_details::*;
 pub use template::*;
 
 use statemachine::{HostId, State};

@@ -145,6 +145,48 @@ impl Client {
             .await
     }
 
+    /// A DELETE with a body.
+    pub async fn delete_with<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        self.write(Method::DELETE, path, body).await
+    }
+
+    /// Sends a request whose `target`, a path with its query, is already escaped. Returns the status and the body, also
+    /// of an error response.
+    pub async fn send_verbatim(
+        &self,
+        method: &str,
+        target: &str,
+        body: Option<&Value>,
+    ) -> Result<(u16, Vec<u8>), ClientError> {
+        let (path, query) = target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query.into())));
+        let request = forward::ForwardedRequest {
+            method: method.parse().unwrap_or_default(),
+            path: path.to_owned(),
+            query,
+            headers: header::HeaderMap::new(),
+            body: bytes::Bytes::new(),
+            with_token: true,
+        };
+        let key = Uuid::new_v4().to_string();
+        let build = |endpoint: &Endpoint| {
+            let built = endpoint.forwarded_request(&request).timeout(REQUEST_TIMEOUT);
+            let built = if request.method == Method::GET { built } else { built.header(IDEMPOTENCY_KEY_HEADER, &key) };
+            body.into_iter().fold(built, RequestBuilder::json)
+        };
+        let attempt = || async {
+            let (endpoint, response) = self.send(&build).await?;
+            Ok((response.status().as_u16(), bounded_body(endpoint, response).await?))
+        };
+        match with_retries(attempt).await {
+            Err(ClientError::Problem(problem)) => Ok((problem.status, serde_json::json!(problem).to_string().into())),
+            other => other,
+        }
+    }
+
     /// Sends a POST without side effects, which is the same in a dry run.
     pub async fn post_query<T: DeserializeOwned>(
         &self,
@@ -244,27 +286,11 @@ impl Client {
         timeout: Duration,
         request: impl Fn(&Endpoint) -> RequestBuilder,
     ) -> Result<T, ClientError> {
-        let deadline = Instant::now() + RETRY_TIMEOUT;
-        let mut pauses = ExponentialBuilder::default()
-            .with_min_delay(Duration::from_millis(150))
-            .with_max_delay(Duration::from_secs(1))
-            .with_jitter()
-            .without_max_times()
-            .build();
-        loop {
-            let error = match self.send(|endpoint| request(endpoint).timeout(timeout)).await {
-                Ok((endpoint, response)) => match body_of(endpoint, response).await {
-                    Ok(body) => return Ok(body),
-                    Err(error) => error,
-                },
-                Err(error) => error,
-            };
-            let pause = pauses.next().filter(|pause| Instant::now() + *pause < deadline);
-            match pause {
-                Some(pause) if error.is_transient() => tokio::time::sleep(pause).await,
-                _ => return Err(error),
-            }
-        }
+        with_retries(|| async {
+            let (endpoint, response) = self.send(|endpoint| request(endpoint).timeout(timeout)).await?;
+            body_of(endpoint, response).await
+        })
+        .await
     }
 
     /// Sends to the first endpoint that accepts a connection and is not busy. An error response becomes an error.
@@ -294,6 +320,29 @@ impl Client {
             }
         }
         Err(last.unwrap_or(ClientError::NoServer))
+    }
+}
+
+async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, ClientError> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut pauses = ExponentialBuilder::default()
+        .with_min_delay(Duration::from_millis(150))
+        .with_max_delay(Duration::from_secs(1))
+        .with_jitter()
+        .without_max_times()
+        .build();
+    loop {
+        let error = match attempt().await {
+            Ok(body) => return Ok(body),
+            Err(error) => error,
+        };
+        let pause = pauses.next().filter(|pause| Instant::now() + *pause < deadline);
+        match pause {
+            Some(pause) if error.is_transient() => tokio::time::sleep(pause).await,
+            _ => return Err(error),
+        }
     }
 }
 

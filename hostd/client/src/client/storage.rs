@@ -8,8 +8,10 @@ use futures::{Stream, TryStreamExt};
 use hostd_api::DRY_RUN;
 use hostd_api::backup::{BackupDirectory, BackupFileQuery, BackupQuery, BackupView, NewestBackupQuery, TAR};
 use hostd_api::read::List;
+use hostd_api::storage::frames::Frame;
 use hostd_api::storage::{
-    ContentQuery, DiskExtents, DomainFound, DomainImport, DomainRemove, UploadChecksum, UploadRange, UploadView,
+    BlockChecksum, BlockChecksumQuery, ContentQuery, DiskExtents, DiskRange, DomainFound, DomainImport, DomainRemove,
+    RangeList, RangesChecksum, UploadChecksum, UploadRange, UploadView,
 };
 use hostd_api::write::WriteResponse;
 use reqwest::{Body, Method, header};
@@ -119,6 +121,37 @@ impl Client {
         };
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
+    }
+
+    /// Writes ascending frames to the overwrite `job`. They are durable when this returns.
+    pub async fn overwrite_frames(&self, disk: &str, job: u64, frames: &[Frame]) -> Result<(), ClientError> {
+        let (job, parts) = (job.to_string(), frames.iter().cloned().flat_map(Frame::encode).collect::<Vec<_>>());
+        let body = || Body::wrap_stream(futures::stream::iter(parts.clone().into_iter().map(Ok::<_, std::io::Error>)));
+        let path = ["v1", "disks", disk, "overwrites", &job, "frames"];
+        self.send(|it| it.request(Method::PUT, &path).body(body()).timeout(STORAGE_TIMEOUT)).await.map(drop)
+    }
+
+    /// The SHA-256 of at most [`RangeList::MAX_RANGES`] ascending ranges, as a host reads them from the storage.
+    pub async fn ranges_checksum(&self, disk: &str, ranges: &[Range<u64>]) -> Result<String, ClientError> {
+        let ranges = ranges.iter().map(|it| DiskRange { start: it.start, length: it.end - it.start }).collect();
+        let (path, body) = (["v1", "disks", disk, "checksums"], RangeList { ranges });
+        let (endpoint, response) = self.send(|it| it.request(Method::POST, &path).json(&body)).await?;
+        body_of(endpoint, response).await.map(|it: RangesChecksum| it.sha256)
+    }
+
+    /// The checksum of ovirt-imageio for the first `length` bytes. It has no timeout, because the host reads all data.
+    pub async fn block_checksum(
+        &self,
+        disk: &str,
+        algorithm: &str,
+        block_size: u64,
+        length: u64,
+    ) -> Result<String, ClientError> {
+        let (algorithm, block_size, length) = (Some(algorithm.to_owned()), Some(block_size), Some(length));
+        let query = BlockChecksumQuery { snapshot: None, algorithm, block_size, length };
+        let request = |it: &Endpoint| it.request(Method::GET, &["v1", "disks", disk, "checksum"]).query(&query);
+        let (endpoint, response) = self.send(request).await?;
+        body_of(endpoint, response).await.map(|it: BlockChecksum| it.checksum)
     }
 
     async fn put_range(

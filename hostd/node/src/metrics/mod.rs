@@ -79,6 +79,7 @@ metrics! {
     site_backup_failing: IntGaugeVec["repository"] = "quorate_site_backup_failing", "1 if the site's log is not being uploaded to a repository.";
     standby_claims_failing: IntGaugeVec["repository"] = "quorate_standby_claims_failing", "1 if the failover claims in a repository cannot be read or written.";
     standby_vms: IntGaugeVec["state"] = "quorate_standby_vms", "Replicated VMs by their state on this site.";
+    vm_imports: IntGaugeVec["phase"] = "quorate_vm_imports", "VMs with an import record, by its phase.";
     storage_probe_seconds: GaugeVec["domain"] = "quorate_storage_probe_seconds", "Duration of this host's last probe read of a storage domain.";
     storage_bytes: IntGaugeVec["domain", "kind"] = "quorate_storage_bytes", "Size and free space of a storage domain.";
     storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the most degraded LUN of a block domain.";

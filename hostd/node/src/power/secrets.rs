@@ -19,7 +19,7 @@ use hostd_api::problem::Code;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 use statemachine::fencing;
-use statemachine::ids::{HostId, Seq};
+use statemachine::ids::{HostId, Seq, VmId};
 use statemachine::state::{FenceDevice, Sealed};
 use statemachine::storage::DomainId;
 
@@ -81,6 +81,10 @@ impl SecretKeys {
         self.encrypt(&context(NO_HOST, kind, name), secret)
     }
 
+    pub(crate) fn open_named(&self, kind: &str, name: &str, sealed: &Sealed) -> Option<String> {
+        self.open(&context(NO_HOST, kind, name), sealed)
+    }
+
     /// Decrypts the secrets of a host's fence devices.
     pub fn open_all(&self, host: HostId, devices: &[FenceDevice]) -> Result<Vec<Device>, String> {
         let open = |device: &FenceDevice| {
@@ -103,7 +107,7 @@ impl SecretKeys {
 
 /// A request to a voter.
 #[derive(Serialize, Deserialize)]
-enum SecretsRequest {
+pub(crate) enum SecretsRequest {
     /// Encrypt the secrets that a user supplied.
     Seal { host: HostId, device: String, secrets: BTreeMap<String, String> },
     /// Decrypt the devices for a power order that is assigned to the caller.
@@ -114,9 +118,11 @@ enum SecretsRequest {
     SiteCertificate { fingerprint: String },
     /// Decrypt the secrets of a backup repository, which every host lists for its API clients.
     Repository(String),
+    /// Decrypt the secrets of a guest that the caller runs or receives.
+    Guest { vm: VmId, ciphertexts: [Vec<u8>; 3] },
 }
 
-fn load_keys(member: &Member) -> Result<SecretKeys, String> {
+pub(crate) fn load_keys(member: &Member) -> Result<SecretKeys, String> {
     let ca = member.authority().load().map_err(|error| error.to_string())?;
     ca.map(|ca| SecretKeys::of_authority(ca.key_pem())).ok_or_else(|| "this host does not have the CA key".to_owned())
 }
@@ -152,7 +158,7 @@ pub async fn seal_named(member: &Member, kind: &str, name: &str, secret: String)
 /// Decrypts a secret from [`seal_named`]. Works only on a voter.
 pub fn open_named(member: &Member, kind: &str, name: &str, sealed: &Sealed) -> Result<String, String> {
     load_keys(member)?
-        .open(&context(NO_HOST, kind, name), sealed)
+        .open_named(kind, name, sealed)
         .ok_or_else(|| "its secret cannot be decrypted, because a recovery lost its key; set it again".to_owned())
 }
 
@@ -271,6 +277,9 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
         }
         SecretsRequest::SiteCertificate { fingerprint } => {
             serde_json::to_vec(&open_site_certificate(member, &fingerprint)?)
+        }
+        SecretsRequest::Guest { vm, ciphertexts } => {
+            serde_json::to_vec(&crate::guest_secrets::decrypt(member, from, vm, ciphertexts)?)
         }
         SecretsRequest::Repository(name) => {
             let fold = member.fold();

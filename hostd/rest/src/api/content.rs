@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
-use hostd_api::storage::{ContentQuery, DiskExtents, UploadChecksum, UploadRange, UploadView};
+use hostd_api::storage::{ContentQuery, DiskExtents, Qcow2Info, Qcow2Query, UploadChecksum, UploadRange, UploadView};
 
 use super::failure::Failure;
 use super::route::routes;
@@ -51,6 +51,17 @@ routes! {
     PUT "/v1/disks/{disk}/frames" [CheckedByOperation]
     upload_frames(requester, disk: Path, request: Upload) -> DocumentedAs(UploadView)
         => upload_frames(requester, disk, request).await?;
+
+    /// Like `GET /v1/disks/{disk}/content`, as a qcow2 file without a backing file. `Range` is a range of that file.
+    GET "/v1/disks/{disk}/qcow2" [CheckedByOperation]
+    download_qcow2(requester, disk: Path, query: Query<Qcow2Query>, request: Request)
+        -> Content("application/octet-stream")
+        => send_qcow2(requester, disk, query, request).await?;
+
+    /// The size and the ETag of the disk's qcow2 file.
+    GET "/v1/disks/{disk}/qcow2-info" [CheckedByOperation]
+    qcow2_info(requester, disk: Path, query: Query<Qcow2Query>, request: Request) -> DocumentedAs(Qcow2Info)
+        => qcow2_info(requester, disk, query, request).await?;
 
     /// The checksum of a range that an unfinished upload has stored. Before a client resumes, it compares this with \
     /// its file.
@@ -129,29 +140,83 @@ async fn send(
         DiskLocation::Remote(remote) => return forward(remote, request).await,
     };
     let download = disk.download(query.snapshot)?;
-    let (size, etag) = (download.size_bytes(), download.etag().to_owned());
-    let unmet = |status, why: String| Failure::from(Problem { status, ..Problem::new(Code::BadRequest, why) });
-    if text(&request, header::IF_MATCH).is_some_and(|expected| expected != etag) {
-        return Err(unmet(412, "the disk has changed; restart the download from the beginning".to_owned()));
-    }
-    let beyond =
-        || unmet(416, format!("Range must have the form `bytes=FIRST-LAST` and lie within the disk's {size} bytes"));
-    let part = text(&request, header::RANGE).map(|requested| range(requested, size).ok_or_else(beyond)).transpose()?;
-    let wanted = part.clone().unwrap_or(0..size);
-    let headers = [
-        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
-        (header::ACCEPT_RANGES, "bytes".to_owned()),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
-        (header::ETAG, etag),
-    ];
+    let selection = Selection::of(&request, download.size_bytes(), download.etag())?;
     if as_frames {
-        return Ok((headers, Body::from_stream(download.read_frames(wanted).await?)).into_response());
+        let frames = download.read_frames(selection.wanted()).await?;
+        return Ok((selection.headers(), Body::from_stream(frames)).into_response());
     }
-    let length = [(header::CONTENT_LENGTH, (wanted.end - wanted.start).to_string())];
-    let part = part.map(|part| [(header::CONTENT_RANGE, format!("bytes {}-{}/{size}", part.start, part.end - 1))]);
-    let status = if part.is_some() { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
-    let body = download.read(wanted).await?;
-    Ok((status, headers, length, part, Body::from_stream(body)).into_response())
+    Ok(selection.respond(Body::from_stream(download.read(selection.wanted()).await?)))
+}
+
+async fn send_qcow2(
+    requester: Requester,
+    name: String,
+    query: Qcow2Query,
+    request: Request,
+) -> Result<Response, Failure> {
+    let download = match content::locate(&requester, &name).await? {
+        DiskLocation::Local(disk) => disk.download(query.snapshot)?.into_qcow2().await?,
+        DiskLocation::Remote(remote) => return forward(remote, request).await,
+    };
+    let Qcow2Info { bytes, etag } = download.info();
+    let selection = Selection::of(&request, bytes, &etag)?;
+    Ok(selection.respond(Body::from_stream(download.read(selection.wanted()).await?)))
+}
+
+async fn qcow2_info(
+    requester: Requester,
+    name: String,
+    query: Qcow2Query,
+    request: Request,
+) -> Result<Response, Failure> {
+    match content::locate(&requester, &name).await? {
+        DiskLocation::Local(disk) => {
+            Ok(Json(disk.download(query.snapshot)?.into_qcow2().await?.info()).into_response())
+        }
+        DiskLocation::Remote(remote) => forward(remote, request).await,
+    }
+}
+
+/// The part of a download that a request selects with `Range` and `If-Match`.
+struct Selection {
+    size: u64,
+    etag: String,
+    part: Option<Range<u64>>,
+}
+
+impl Selection {
+    fn of(request: &Request, size: u64, etag: &str) -> Result<Selection, Failure> {
+        let unmet = |status, why: String| Failure::from(Problem { status, ..Problem::new(Code::BadRequest, why) });
+        if text(request, header::IF_MATCH).is_some_and(|expected| expected != etag) {
+            return Err(unmet(412, "the disk has changed; restart the download from the beginning".to_owned()));
+        }
+        let beyond = || {
+            unmet(416, format!("Range must have the form `bytes=FIRST-LAST` and lie within the disk's {size} bytes"))
+        };
+        let part = text(request, header::RANGE).map(|requested| range(requested, size).ok_or_else(beyond));
+        Ok(Selection { size, etag: etag.to_owned(), part: part.transpose()? })
+    }
+
+    fn wanted(&self) -> Range<u64> {
+        self.part.clone().unwrap_or(0..self.size)
+    }
+
+    fn headers(&self) -> [(header::HeaderName, String); 4] {
+        [
+            (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+            (header::ACCEPT_RANGES, "bytes".to_owned()),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
+            (header::ETAG, self.etag.clone()),
+        ]
+    }
+
+    fn respond(&self, body: Body) -> Response {
+        let (Range { start, end }, size) = (self.wanted(), self.size);
+        let length = [(header::CONTENT_LENGTH, (end - start).to_string())];
+        let part = self.part.as_ref().map(|_| [(header::CONTENT_RANGE, format!("bytes {start}-{}/{size}", end - 1))]);
+        let status = if part.is_some() { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
+        (status, self.headers(), length, part, body).into_response()
+    }
 }
 
 async fn extents(

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use hostd_api::read::ReadQuery;
-use hostd_api::storage::{DiskAdopt, DiskCreate, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView};
+use hostd_api::storage::{DiskAdopt, DiskMove, DiskPatch, DiskPaths, DiskRequest, DiskResize, DiskView};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 
@@ -19,7 +19,7 @@ routes! {
 
     /// Creates an empty disk, a copy, or a disk for an upload. The response's `seq` is the job id.
     POST "/v1/disks" [Create, DiskManage]
-    create(writer, (body, id): BodyWithId<DiskCreate>) -> WriteResponse
+    create(writer, (body, id): BodyWithId<DiskRequest>) -> WriteResponse
         => disks::create(&writer, body, id).await?;
 
     /// One disk.
@@ -39,6 +39,13 @@ routes! {
     DELETE "/v1/disks/{disk}" [Create, DiskManage]
     remove(writer, disk: Path) -> WriteResponse
         => disks::remove(&writer, &disk).await?;
+
+    /// Deletes a detached disk, and removes it from the snapshots that have it.
+    ///
+    /// These snapshots lose their memory. One that has no other disk is deleted.
+    DELETE "/v1/disks/{disk}/with-snapshots" [ProjectWrite]
+    remove_with_snapshots(writer, disk: Path) -> WriteResponse
+        => disks::remove_with_snapshots(&writer, &disk).await?;
 
     /// Enlarges a disk, even while its guest runs.
     POST "/v1/disks/{disk}/resize" [Create, DiskManage]

@@ -145,7 +145,7 @@ impl Arguments {
     async fn read(mut self) -> Result<Arguments, ErrorResponse> {
         self.decode_path().await?;
         if self.has_json_input() {
-            self.json = extract::read_json(std::mem::take(&mut self.body)).await?;
+            self.json = extract::read_json(std::mem::take(&mut self.body), self.route.options.body_max_bytes).await?;
         }
         Ok(self)
     }
@@ -153,8 +153,8 @@ impl Arguments {
     /// Also reads the path and the body, because the [`Writer`] has the body's hash and its dry run flag.
     async fn authorize_write(&mut self, check: WriteCheck) -> Result<Writer, ErrorResponse> {
         self.decode_path().await?;
-        let body = std::mem::take(&mut self.body);
-        let (writer, json) = extract::writer_and_body(check, &mut self.parts, body, &self.api).await?;
+        let (body, max_bytes) = (std::mem::take(&mut self.body), self.route.options.body_max_bytes);
+        let (writer, json) = extract::writer_and_body(check, &mut self.parts, body, max_bytes, &self.api).await?;
         self.json = json;
         if !self.has_json_input() {
             self.body::<EmptyBody>()?;

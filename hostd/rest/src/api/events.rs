@@ -5,14 +5,16 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use hostd_api::Problem;
 use hostd_api::event::{EventFilter, EventsQuery};
+use hostd_api::external_event::ExternalEventBody;
 use hostd_api::problem::Code;
+use hostd_api::write::WriteResponse;
 use tokio_util::sync::CancellationToken;
 
 use super::extract::Params;
 use super::failure::Failure;
 use super::route::routes;
 use super::{Api, describe, sse};
-use crate::operations::{Reader, subscriptions};
+use crate::operations::{Reader, external_events, subscriptions};
 
 const LAST_EVENT_ID: &str = "last-event-id";
 
@@ -24,6 +26,11 @@ routes! {
     stream(reader, api: Api, query: Query<EventsQuery>, headers: Headers, revocation: Revocation)
         -> Content("text/event-stream")
         => subscribe(reader, query, headers, revocation.or_shutdown(&api.process.cancel())).await?;
+
+    /// Writes a message of another program to the event log.
+    POST "/v1/external-events" [Administer]
+    record(writer, body: Body<ExternalEventBody>) -> WriteResponse
+        => external_events::record(&writer, body).await?;
 }
 
 /// The event log as Server-Sent Events, after a cursor or from a given position.

@@ -13,7 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, Uri, header};
 use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
-use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, MAX_BODY_BYTES};
+use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER};
 use hostd_node::admission::{AdmittedRequest, RequestKind, Revocation};
 use serde::de::DeserializeOwned;
 use statemachine::state::Permission;
@@ -170,6 +170,7 @@ pub(super) async fn writer_and_body(
     check: WriteCheck,
     parts: &mut Parts,
     body: Body,
+    max_bytes: usize,
     api: &Api,
 ) -> Result<(Writer, Bytes), Failure> {
     let permit = check(Requester::from_request_parts(parts, api).await?)?;
@@ -183,7 +184,7 @@ pub(super) async fn writer_and_body(
     hasher.update(parts.method.as_str().as_bytes()).update(b" ").update(path.as_bytes()).update(b"\n");
     let flag = parts.extensions.get::<DryRun>().cloned().unwrap_or_default();
     let older_client = parts.extensions.get::<Release>().map(|client| (*client, parts.clone()));
-    let json = read_json(body).await?;
+    let json = read_json(body, max_bytes).await?;
     let body_hash = *hasher.update(&json).finalize().as_bytes();
     // The flag is a field of the body, so that a host that does not support it rejects the write instead of
     // executing it.
@@ -204,11 +205,11 @@ pub(super) fn rehash_without_secrets(mut writer: Writer, name: &str, body: &dyn 
     writer
 }
 
-pub(super) async fn read_json(body: Body) -> Result<Bytes, Failure> {
+pub(super) async fn read_json(body: Body, max_bytes: usize) -> Result<Bytes, Failure> {
     let mut request = Request::new(body);
-    DefaultBodyLimit::max(MAX_BODY_BYTES).apply(&mut request);
+    DefaultBodyLimit::max(max_bytes).apply(&mut request);
     Bytes::from_request(request, &()).await.map_err(|rejection| match rejection.status().as_u16() {
-        413 => Failure::new(Code::BodyTooLarge, format!("the body has more than {MAX_BODY_BYTES} bytes")),
+        413 => Failure::new(Code::BodyTooLarge, format!("the body has more than {max_bytes} bytes")),
         _ => Failure::new(Code::BadRequest, "the request body is incomplete"),
     })
 }

@@ -12,6 +12,7 @@ mod backup_files;
 mod backup_recovery;
 mod backups;
 mod boot;
+mod checksums;
 mod client_release;
 mod clusters;
 mod console;
@@ -60,6 +61,7 @@ mod sessions;
 mod simulation;
 mod site;
 mod site_certificate;
+mod site_imports;
 mod small_body;
 mod snapshots;
 mod sse;
@@ -183,6 +185,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         boot::ROUTES,
         updates::ROUTES,
         transfer::ROUTES,
+        site_imports::ROUTES,
         console::ROUTES,
         ports::ROUTES,
         guests::ROUTES,
@@ -194,6 +197,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         disks::ROUTES,
         content::ROUTES,
         overwrites::ROUTES,
+        checksums::ROUTES,
         annotations::ROUTES,
         snapshots::ROUTES,
         templates::ROUTES,

@@ -59,7 +59,7 @@ const VM: &[Addition] =
 
 const SPEC: &[Addition] = &[
     Fields(V0_4, &["max_vcpus", "max_memory_mib", "hotplugged", "pci_devices", "usb_devices", "clipboard"]),
-    Fields(V0_4, &["instance_id"]),
+    Fields(V0_4, &["instance_id", "dns_search", "sysprep", "password", "product_key", "domain_password"]),
     Fields(V0_3, &["smbios", "boot_order", "unattend", "guaranteed_memory_mib", "cpu_policy", "numa_nodes"]),
     Fields(V0_2, &["uefi_variables", "cdroms", "os", "clock_offset_minutes"]),
     Fields(V0_2, &["tpm", "secure_boot", "virtio_transitional"]),

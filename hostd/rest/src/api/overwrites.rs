@@ -1,9 +1,10 @@
-//! Writes to an existing disk at any offset, which take effect together or not at all.
+//! Writes to an existing disk at any offset, which take effect together or in place.
 
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use hostd_api::storage::{DiskCreate, OverwriteRange};
+use futures::TryStreamExt;
+use hostd_api::storage::{DiskRequest, OverwriteCreate, OverwriteRange};
 use hostd_api::write::WriteResponse;
 
 use super::content::{forward, upload_body};
@@ -17,16 +18,23 @@ routes! {
 
     /// Begins to overwrite a disk that no guest uses. The response's `seq` is the job id.
     ///
-    /// The job copies the disk, and then accepts writes. Canceling it leaves the disk unchanged.
+    /// By default the job copies the disk, and then accepts writes. Canceling it leaves the disk unchanged, unless it \
+    /// writes `in_place`.
     POST "/v1/disks/{disk}/overwrites" [ProjectWrite]
-    begin(writer, disk: Path) -> WriteResponse
-        => disks::overwrite(&writer, &disk).await?;
+    begin(writer, disk: Path, body: Body<OverwriteCreate>) -> WriteResponse
+        => disks::overwrite_with(&writer, &disk, body).await?;
 
     /// Writes one range of an overwrite.
     PUT "/v1/disks/{disk}/overwrites/{job}" [CheckedByOperation]
     write(requester, disk: Path, job: Path("Job id"), range: QueryResult<OverwriteRange>, request: Upload)
         -> NoContent("The range is on stable storage")
         => write(requester, disk, job, range, request).await?;
+
+    /// Writes many ranges of an overwrite, as ascending frames that are aligned to 512 bytes. Gaps keep their content.
+    PUT "/v1/disks/{disk}/overwrites/{job}/frames" [CheckedByOperation]
+    write_frames(requester, disk: Path, job: Path("Job id"), request: Upload)
+        -> NoContent("The frames are on stable storage")
+        => write_frames(requester, disk, job, request).await?;
 
     /// Ends the writes of an overwrite. The disk has the new content when the job is done.
     POST "/v1/jobs/{job}/commit" [ProjectWrite]
@@ -35,7 +43,7 @@ routes! {
 
     /// Creates an empty ISO image, for an overwrite to fill.
     POST "/v1/iso-images" [Create]
-    create_iso(writer, (body, id): BodyWithId<DiskCreate>) -> WriteResponse
+    create_iso(writer, (body, id): BodyWithId<DiskRequest>) -> WriteResponse
         => disks::create_iso(&writer, body, id).await?;
 }
 
@@ -50,5 +58,14 @@ async fn write(
         DiskLocation::Local(disk) => disk.overwrite(&job, range?, upload_body(request)?.1).await?,
         DiskLocation::Remote(remote) => return forward(remote, request).await,
     }
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+async fn write_frames(requester: Requester, name: String, job: String, request: Request) -> Result<Response, Failure> {
+    let disk = match content::locate(&requester, &name).await? {
+        DiskLocation::Local(disk) => disk,
+        DiskLocation::Remote(remote) => return forward(remote, request).await,
+    };
+    disk.overwrite_frames(&job, request.into_body().into_data_stream().map_err(std::io::Error::other)).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

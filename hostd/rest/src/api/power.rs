@@ -1,6 +1,6 @@
 //! `/v1/hosts/{host}/fence-devices` and `/v1/hosts/{host}/power`: fence devices and host power control.
 
-use hostd_api::host::{FenceDeviceBody, FenceDeviceTestResult, PowerRequest};
+use hostd_api::host::{FenceDeviceBody, FenceDevicePatch, FenceDeviceTestResult, PowerRequest};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 
@@ -14,6 +14,11 @@ routes! {
     POST "/v1/hosts/{host}/fence-devices" [Administer]
     set_device(writer, host: Path, body: SecretBody<FenceDeviceBody>(&host)) -> WriteResponse
         => power::set_device(&writer, &host, body).await?;
+
+    /// Changes the options or the order of a fence device, and keeps its secrets.
+    PATCH "/v1/hosts/{host}/fence-devices/{device}" [Administer]
+    change_device(writer, host: Path, device: Path("Its name"), body: Body<FenceDevicePatch>) -> WriteResponse
+        => power::change_device(&writer, &host, &device, body).await?;
 
     /// Deletes a fence device.
     DELETE "/v1/hosts/{host}/fence-devices/{device}" [Administer]

@@ -113,11 +113,14 @@ pub(super) struct Options {
     pub amend_responses: Option<fn(&mut Value)>,
     /// Rejects a path that is not UTF-8 before the permission check, as every write does, instead of after it.
     pub path_first: bool,
+    /// The limit of a JSON body, which is read only after the permission check.
+    pub body_max_bytes: usize,
 }
 
 impl Options {
     pub(super) const fn with_tag(tag: &'static str) -> Options {
-        Options { tag, response_note: "", amend_responses: None, path_first: false }
+        let body_max_bytes = hostd_api::MAX_BODY_BYTES;
+        Options { tag, response_note: "", amend_responses: None, path_first: false, body_max_bytes }
     }
 }
 

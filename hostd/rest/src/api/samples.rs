@@ -2,6 +2,7 @@
 //! accepts the request and forwards it to the host that has the samples.
 
 use hostd_api::chart::{Chart, ChartQuery};
+use hostd_api::kernel_status::KernelStatus;
 use hostd_api::sample::{SamplePage, SamplesQuery};
 use hostd_api::top::TopView;
 
@@ -15,6 +16,11 @@ routes! {
     GET "/v1/hosts/{host}/samples" [Read]
     list(reader, host: Path, query: Query<SamplesQuery>) -> SamplePage
         => samples::list(&reader, &host, query).await?;
+
+    /// A host's current link states, memory caches and five-minute load.
+    GET "/v1/hosts/{host}/kernel-status" [Read]
+    kernel_status(reader, host: Path) -> KernelStatus
+        => samples::kernel_status(&reader, &host).await?;
 
     /// A host's recent resource usage as a time series, including the disk and NIC rates of all its guests.
     GET "/v1/hosts/{host}/usage" [Read]

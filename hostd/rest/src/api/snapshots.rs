@@ -1,7 +1,7 @@
 //! `/v1/vms/{vm}/snapshots`.
 
 use hostd_api::read::ReadQuery;
-use hostd_api::storage::{SnapshotCreate, SnapshotRestore, VmSnapshots};
+use hostd_api::storage::{SnapshotDetails, SnapshotRequest, SnapshotRestore, VmSnapshots};
 use hostd_api::write::WriteResponse;
 use statemachine::storage::SnapshotSchedule;
 
@@ -16,15 +16,25 @@ routes! {
     list(reader, vm: Path, query: Query<ReadQuery>) -> Item<VmSnapshots>
         => snapshots::list(&reader, &vm, &query).await?;
 
-    /// Takes a snapshot of all of a VM's own disks at one point in time. The response's `seq` is the job id.
+    /// The definition and the disks that each snapshot of a VM has recorded, oldest first.
+    GET "/v1/vms/{vm}/snapshot-details" [Read] { path_first: true }
+    list_details(reader, vm: Path, query: Query<ReadQuery>) -> List<SnapshotDetails>
+        => snapshots::details(&reader, &vm, &query).await?;
+
+    /// Takes a snapshot of a VM's own disks at one point in time. The response's `seq` is the job id.
     POST "/v1/vms/{vm}/snapshots" [Administer, VmSnapshot]
-    create(writer, vm: Path, body: Body<SnapshotCreate>) -> WriteResponse
+    create(writer, vm: Path, body: Body<SnapshotRequest>) -> WriteResponse
         => snapshots::create(&writer, &vm, body).await?;
 
     /// Deletes a snapshot and merges its layers, even while the guest runs.
     DELETE "/v1/vms/{vm}/snapshots/{snapshot}" [Administer, VmSnapshot]
     remove(writer, vm: Path, snapshot: Path) -> WriteResponse
         => snapshots::remove(&writer, &vm, &snapshot).await?;
+
+    /// Removes one disk's content from a snapshot, along with the snapshot's memory, and merges its layer.
+    DELETE "/v1/vms/{vm}/snapshots/{snapshot}/disks/{disk}" [Administer, VmSnapshot]
+    remove_disk(writer, vm: Path, snapshot: Path, disk: Path) -> WriteResponse
+        => snapshots::remove_disk(&writer, &vm, &snapshot, &disk).await?;
 
     /// Restores a stopped VM to a snapshot. All snapshots are kept.
     POST "/v1/vms/{vm}/snapshots/{snapshot}/restore" [Administer, VmSnapshot]

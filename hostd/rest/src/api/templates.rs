@@ -1,5 +1,6 @@
 //! `/v1/templates`, `/v1/clones` and `/v1/pools`.
 
+use hostd_api::pool_member::PoolVmBody;
 use hostd_api::read::ReadQuery;
 use hostd_api::storage::{PoolSetBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone};
 use hostd_api::vm::EmptyBody;
@@ -50,6 +51,11 @@ routes! {
     DELETE "/v1/pools/{pool}" [ProjectWrite]
     remove_pool(writer, pool: Path("Its name")) -> WriteResponse
         => templates::remove_pool(&writer, &pool).await?;
+
+    /// Adds an existing VM to a pool, which grows if it is full.
+    POST "/v1/pools/{pool}/vms" [Administer]
+    add(writer, pool: Path("Its name"), body: Body<PoolVmBody>) -> WriteResponse
+        => templates::add_pool_vm(&writer, &pool, body).await?;
 
     /// Takes a free VM of a pool and starts it.
     ///

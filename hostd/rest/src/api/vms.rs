@@ -31,6 +31,7 @@ routes! {
         response_note: "Also has `pending_changes`, the fields of `spec` that differ in the running guest, \
             `pending_reasons`, why `vcpus`, `memory_mib` or `usb_devices` was not hot-plugged, \
             `exceeds_hosts`, true if the pending size fits on no host of the cluster, \
+            `import_hold`, why the VM's import keeps it from starting, \
             `hotplug_limit`, the `vcpus` and `memory_mib` to which the guest can grow, \
             `booked_devices`, the `address` of each host device by its id and whether it is `present`, \
             `stored_disks`, the `name` and `bytes` of each `disk:ID` in `spec`, and `mac_addresses`, the MAC address \

@@ -1,5 +1,8 @@
 //! The content of a disk: uploads, downloads, and changed extents for backups. Start at [`locate`].
 
+mod checksums;
+mod qcow2;
+
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,12 +19,13 @@ use hostd_api::storage::{
 use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
 use statemachine::state::UserRole;
-use statemachine::storage::{DiskContent, DiskId, JobKind, VolumeId};
+use statemachine::storage::{DiskContent, DiskId, JobId, JobKind, VolumeId};
 use statemachine::{Fold, HostId, Rejection, State, codec};
 use storage::volumes::Layer;
 use storage::{content, staged};
 use tokio_stream::wrappers::ReceiverStream;
 
+pub use self::qcow2::Qcow2Download;
 use super::Requester;
 use super::domains::problem;
 use super::project_access::{memberships, require_or_membership};
@@ -144,12 +148,25 @@ impl LocalDisk {
         range: OverwriteRange,
         body: impl Stream<Item = Bytes> + Send + Unpin + 'static,
     ) -> Result<(), Problem> {
-        let LocalDisk { host, fold, disk } = self;
-        let found =
-            fold.state.job_of_disk(disk).filter(|(id, it)| it.kind == JobKind::Overwrite && id.to_string() == job);
+        let job = self.overwrite_job(job)?;
+        crate::storage::overwrite::write(&self.host.storage, job, range, body).await.map_err(problem)
+    }
+
+    /// Like [`LocalDisk::overwrite`], for a body of frames.
+    pub async fn overwrite_frames(
+        self,
+        job: &str,
+        body: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    ) -> Result<(), Problem> {
+        let job = self.overwrite_job(job)?;
+        crate::storage::overwrite::write_frames(&self.host.storage, job, body).await.map_err(problem)
+    }
+
+    fn overwrite_job(&self, job: &str) -> Result<JobId, Problem> {
+        let (state, disk) = (&self.fold.state, self.disk);
+        let found = state.job_of_disk(disk).filter(|(id, it)| it.kind == JobKind::Overwrite && id.to_string() == job);
         let why = "it has no such overwrite in progress; see `quorate job list --all`";
-        let (job, _) = found.ok_or_else(|| rejection(&fold.state, disk, why))?;
-        crate::storage::overwrite::write(&host.storage, job, range, body).await.map_err(problem)
+        Ok(found.ok_or_else(|| rejection(state, disk, why))?.0)
     }
 
     /// Reads a range of an unfinished upload back from the storage, so that a client can verify what it resumes.
@@ -328,7 +345,9 @@ impl Frozen {
                     ));
                 }
                 let top = state.disks.get(&disk).and_then(|disk| disk.top);
-                (top, codec::encode(&(top, vms.iter().map(|(_, vm)| vm.desired_at).collect::<Vec<_>>())))
+                let mut version = codec::encode(&(top, vms.iter().map(|(_, vm)| vm.desired_at).collect::<Vec<_>>()));
+                version.extend(state.disk_overwrites.get(&disk).into_iter().flat_map(|seq| seq.0.to_be_bytes()));
+                (top, version)
             }
         };
         let chain = top

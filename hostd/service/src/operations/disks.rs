@@ -7,8 +7,8 @@ use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::{
-    DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskStatus, DiskView, attachments,
-    find, locking_jobs,
+    DiskAdopt, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskRequest, DiskResize, DiskStatus, DiskView,
+    OverwriteCreate, attachments, find, locking_jobs,
 };
 use hostd_api::write::WriteResponse;
 use statemachine::command::{Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, StorageCommand};
@@ -16,7 +16,7 @@ use statemachine::project::OwnedObject;
 use statemachine::reasons;
 use statemachine::rejection::EntityKind;
 use statemachine::state::{Roles, UserRole};
-use statemachine::storage::{DISK_PREFIX, DiskContent, DiskId, DomainId, StoredDisk};
+use statemachine::storage::{DISK_PREFIX, DiskContent, DiskId, DomainId, OverwriteMode, StoredDisk};
 use statemachine::{Seq, State};
 
 use super::domains::problem;
@@ -135,11 +135,20 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
     Ok(Item { applied_seq: fold.head.seq, item: DiskDetails { disk, split_over } })
 }
 
-pub async fn create(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
-    create_from(writer, body, id, DiskOrigin::Blank).await
+pub async fn create(
+    writer: &Writer,
+    body: impl Into<DiskRequest>,
+    id: Option<ChosenId>,
+) -> Result<WriteResponse, Problem> {
+    create_from(writer, body.into(), id, DiskOrigin::Blank).await
 }
 
-pub async fn create_iso(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
+pub async fn create_iso(
+    writer: &Writer,
+    body: impl Into<DiskRequest>,
+    id: Option<ChosenId>,
+) -> Result<WriteResponse, Problem> {
+    let body = body.into();
     writer.require_site_or_project_admin()?;
     if body.upload.is_some() || body.copy_of.is_some() {
         return Err(Problem::new(Code::BadRequest, "an empty ISO image has no source").action("use `POST /v1/disks`"));
@@ -150,7 +159,7 @@ pub async fn create_iso(writer: &Writer, body: DiskCreate, id: Option<ChosenId>)
 /// `blank` is the origin of a disk that is neither uploaded nor copied.
 async fn create_from(
     writer: &Writer,
-    body: DiskCreate,
+    body: DiskRequest,
     id: Option<ChosenId>,
     blank: DiskOrigin,
 ) -> Result<WriteResponse, Problem> {
@@ -158,14 +167,18 @@ async fn create_from(
         writer.reject_without_admin_cluster()?;
     }
     writer.reject_without_role(UserRole::Operator, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
-    let DiskCreate { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of } = body;
+    let DiskRequest { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of, snapshot, overlay } =
+        body;
+    if snapshot.is_some() && copy_of.is_none() || overlay && snapshot.is_none() {
+        return Err(Problem::new(Code::BadRequest, "`overlay` requires `snapshot`, and `snapshot` requires `copy_of`"));
+    }
     let from = match (upload, copy_of) {
         (None, None) => blank,
         (Some(image), None) => DiskOrigin::Upload(image),
-        (None, Some(original)) => DiskOrigin::Copy(writer.disk(&original).await?),
+        (None, Some(original)) => copy_origin(writer, &original, snapshot.as_deref(), overlay).await?,
         (Some(_), Some(_)) => return Err(Problem::new(Code::BadRequest, "a disk is uploaded or copied, not both")),
     };
-    let is_copy = matches!(from, DiskOrigin::Copy(_));
+    let is_copy = from.original().is_some();
     let create = |domain| {
         let disk = NewDisk { name, domain, bytes, allocation, shareable, wipe, with_vm };
         match id {
@@ -181,14 +194,43 @@ async fn create_from(
     }
 }
 
+async fn copy_origin(
+    writer: &Writer,
+    disk: &str,
+    snapshot: Option<&str>,
+    overlay: bool,
+) -> Result<DiskOrigin, Problem> {
+    let disk = writer.disk(disk).await?;
+    let Some(name) = snapshot else { return Ok(DiskOrigin::Copy(disk)) };
+    let origin = |state: &State| {
+        // Only the snapshots of one VM can include a disk.
+        let including = state.snapshots.iter().find(|(_, it)| it.volumes.contains_key(&disk));
+        let vm = including.map(|((vm, _), _)| *vm).ok_or_else(|| find::missing(EntityKind::Snapshot, name))?;
+        Ok(DiskOrigin::Snapshot { vm, snapshot: find::snapshot(state, vm, name)?, disk, overlay })
+    };
+    writer.named(origin).await
+}
+
 pub async fn change(writer: &Writer, name: &str, body: DiskPatch) -> Result<WriteResponse, Problem> {
     let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskChange { disk, name: body.name, wipe: body.wipe }.into()).await
 }
 
 pub async fn overwrite(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+    overwrite_with(writer, name, OverwriteCreate::default()).await
+}
+
+pub async fn overwrite_with(writer: &Writer, name: &str, body: OverwriteCreate) -> Result<WriteResponse, Problem> {
     let disk = writer.disk(name).await?;
-    writer.write(StorageCommand::DiskOverwrite { disk }.into()).await
+    let command = match (body.in_place, body.format, body.bytes) {
+        (false, None, None) => StorageCommand::DiskOverwrite { disk },
+        (true, None, None) => StorageCommand::DiskOverwriteWith { disk, mode: OverwriteMode::InPlace },
+        (false, Some(format), bytes) => {
+            StorageCommand::DiskOverwriteWith { disk, mode: OverwriteMode::Image { format, bytes } }
+        }
+        _ => return Err(Problem::new(Code::BadRequest, "`bytes` requires `format`, which excludes `in_place`")),
+    };
+    writer.write(command.into()).await
 }
 
 pub async fn resize(writer: &Writer, name: &str, body: DiskResize) -> Result<WriteResponse, Problem> {
@@ -208,6 +250,11 @@ pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Proble
     writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskRemove { disk }.into()).await
+}
+
+pub async fn remove_with_snapshots(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+    let disk = writer.disk(name).await?;
+    writer.write(StorageCommand::DiskRemoveWithSnapshots { disk }.into()).await
 }
 
 /// Links the volumes of a disk on this host and returns their paths.

@@ -1,5 +1,7 @@
 //! Storage jobs.
 
+use std::time::Duration;
+
 use hostd_api::Problem;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{JobStatus, JobView, find};
@@ -15,6 +17,8 @@ use super::{FilteredReader, Writer};
 
 /// The feature level of `JobOwnerRecorded`.
 const OWNER_LEVEL: u32 = 12;
+/// How long a cancellation waits for the write that still locks the disk.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A user without a role on the site sees the jobs that they requested, and those of the VMs and disks that they see.
 pub(super) fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
@@ -69,7 +73,16 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
 
 pub async fn cancel(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let job = name.parse().map_err(|_| find::missing(EntityKind::Job, name))?;
-    writer.write(StorageCommand::JobCancel { job }.into()).await
+    let response = writer.write(StorageCommand::JobCancel { job }.into()).await?;
+    if !writer.dry_run {
+        // The client may order the next job on the disk right after the response.
+        let mut folds = writer.host.member.node().watch_fold();
+        let drained = folds.wait_for(|fold| {
+            fold.head.seq >= response.seq && fold.state.jobs.get(&job).is_none_or(|job| !job.is_draining())
+        });
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+    }
+    Ok(response)
 }
 
 pub async fn commit_overwrite(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hostd_api::host::{FenceDeviceBody, FenceDeviceTestResult, PowerRequest};
+use hostd_api::host::{FenceDeviceBody, FenceDevicePatch, FenceDeviceTestResult, PowerRequest};
 use hostd_api::problem::Code;
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
-use statemachine::Rejection;
 use statemachine::command::Command;
 use statemachine::state::FenceDevice;
+use statemachine::{HostId, Rejection};
 
 use super::{Requester, Writer};
 use crate::auth::Right;
@@ -40,10 +40,39 @@ pub async fn set_device(writer: &Writer, host: &str, body: FenceDeviceBody) -> R
         check(option, secret)?;
     }
     let secrets = secrets::seal(member, host, &name, clear).await?;
-    let device = FenceDevice { name, agent, options, secrets, order };
+    write_device(writer, host, FenceDevice { name, agent, options, secrets, order }).await
+}
+
+/// The address cannot change, because the agent would then send the secrets to a machine of the caller's choice.
+pub async fn change_device(
+    writer: &Writer,
+    host: &str,
+    name: &str,
+    patch: FenceDevicePatch,
+) -> Result<WriteResponse, Problem> {
+    let host = writer.host(host).await?;
+    let fold = writer.host.member.read_linearizable().await?;
+    let known = fold.state.fence_devices.get(&host).into_iter().flatten().find(|it| it.name == name);
+    let missing = || Problem::new(Code::NotFound, "the host has no fence device with this name");
+    let mut device = known.ok_or_else(missing)?.clone();
+    if let Some(mut options) = patch.options {
+        let is_moved = ["ip", "ipaddr", "ipport"].iter().any(|it| options.get(*it) != device.options.get(*it));
+        if is_moved || options.keys().any(|it| FenceDevice::is_credential(it) || device.secrets.contains_key(it)) {
+            let why = "the address, the port and the credentials of a fence device cannot be changed separately";
+            return Err(Problem::new(Code::BadRequest, why).action("replace the device, with its password"));
+        }
+        // Earlier releases stored credentials among the options, where clients do not see them.
+        options.extend(device.options.extract_if(.., |key, _| FenceDevice::is_credential(key)));
+        device.options = options;
+    }
+    device.order = patch.order.unwrap_or(device.order);
+    write_device(writer, host, device).await
+}
+
+async fn write_device(writer: &Writer, host: HostId, device: FenceDevice) -> Result<WriteResponse, Problem> {
     let command = Command::FenceDeviceSet { host, device: Box::new(device.clone()) };
     // The rules authorize the caller and validate the agent's name before the agent runs.
-    member.rehearse(writer.actor(), command.clone()).await?;
+    writer.host.member.rehearse(writer.actor(), command.clone()).await?;
     let invalid = |why| Problem::from(&Rejection::Invalid { field: "fence device".to_owned(), why });
     Agents::default().check_definition(&device).await.map_err(invalid)?;
     writer.write(command).await

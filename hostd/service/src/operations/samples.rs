@@ -6,6 +6,7 @@ use std::{io, path};
 
 use futures::{StreamExt, stream};
 use hostd_api::chart::{Chart, ChartQuery, ChartSubject, HistoryQuery};
+use hostd_api::kernel_status::KernelStatus;
 use hostd_api::problem::Code;
 use hostd_api::sample::{SAMPLE_PERIOD_MS, SamplePage, SamplesQuery};
 use hostd_api::top::{HostLoad, TopView};
@@ -32,6 +33,18 @@ static PAGE_READS: WorkLimit = WorkLimit::new("reads of samples", 8, Duration::f
 pub async fn list(reader: &Reader, name: &str, query: SamplesQuery) -> Result<SamplePage, Problem> {
     let host = find::host(&reader.host.member.fold().state, name)?;
     samples_of(reader, host, query).await
+}
+
+pub async fn kernel_status(reader: &Reader, name: &str) -> Result<KernelStatus, Problem> {
+    let (fold, member) = (reader.host.member.fold(), &reader.host.member);
+    let host = find::host(&fold.state, name)?;
+    if host == member.own() {
+        return PAGE_READS.run_blocking(hostd_agent::kernel::status).await;
+    }
+    let path = format!("/v1/hosts/{host}/kernel-status");
+    // Lists of hosts wait for this, so a hung host must not delay them for long.
+    let response = tokio::time::timeout(TOP_HOST_TIMEOUT, member.peers().get_json(&fold, host, &path)).await;
+    response.map_err(|_| Problem::new(Code::HostUnreachable, format!("host {name} does not respond")))?
 }
 
 /// Omits a host that fails or is slow, so that it does not hide the others.

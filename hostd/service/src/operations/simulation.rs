@@ -68,6 +68,10 @@ async fn run_simulation(member: &Member, mut rehearsal: Rehearsal) -> BTreeMap<V
 }
 
 async fn start(member: &Member, fold: &Fold, id: VmId) -> Result<RehearsalView, Problem> {
+    // The importer checks this before it shuts the VM down on the source.
+    let after_cutover = fold.state.is_held_by_import(id).then(|| without_import_holds(fold));
+    let remarks = after_cutover.iter().map(|_| "this assumes that all imported VMs have been cut over".to_owned());
+    let (remarks, fold) = (remarks.collect(), after_cutover.as_ref().unwrap_or(fold));
     let vm = fold.state.vms.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the VM no longer exists"))?;
     // Decide the real command, because the scheduler alone knows nothing of disks in use or suspended guests.
     let command = Command::VmStart { vm: id, host: None };
@@ -85,7 +89,13 @@ async fn start(member: &Member, fold: &Fold, id: VmId) -> Result<RehearsalView, 
         Decision::Batch { batch, .. } => batch.events.iter().find_map(granted).unwrap_or_else(waits_for_job),
         Decision::Settled(_) => waits_for_job(),
     };
-    Ok(RehearsalView { applied_seq: fold.head.seq, remarks: Vec::new(), vms: vec![view(fold, id, fate)] })
+    Ok(RehearsalView { applied_seq: fold.head.seq, remarks, vms: vec![view(fold, id, fate)] })
+}
+
+fn without_import_holds(fold: &Fold) -> Fold {
+    let mut fold = fold.clone();
+    fold.state.vm_imports.retain(|_, _| false);
+    fold
 }
 
 fn view(fold: &Fold, vm: VmId, fate: PredictedOutcome) -> PredictedOutcomeView {

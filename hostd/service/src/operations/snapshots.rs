@@ -1,16 +1,33 @@
 //! Snapshots of a VM, and their schedule.
 
+use std::collections::BTreeSet;
+
 use hostd_api::Problem;
-use hostd_api::read::{Item, ReadQuery};
-use hostd_api::storage::{SnapshotCreate, SnapshotRestore, VmSnapshots, find};
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::storage::{SnapshotDetails, SnapshotRequest, SnapshotRestore, VmSnapshots, find};
 use hostd_api::write::WriteResponse;
-use statemachine::VmId;
 use statemachine::command::StorageCommand;
-use statemachine::storage::{SnapshotId, SnapshotSchedule};
+use statemachine::storage::{DiskId, SnapshotId, SnapshotSchedule, disks_of};
+use statemachine::{Rejection, State, VmId, reasons};
 
 use super::{Reader, Writer};
 
 impl Writer {
+    /// A disk of the VM or of its snapshots. A role on the VM is enough to name those.
+    async fn disk_of_vm(&self, vm: VmId, name: &str) -> Result<DiskId, Problem> {
+        let find = |state: &State| {
+            let is_own = |disk: &DiskId| {
+                state.vms.get(&vm).is_some_and(|vm| disks_of(&vm.spec).any(|own| own == *disk))
+                    || state.snapshots_of(vm).iter().any(|(_, it)| it.volumes.contains_key(disk))
+            };
+            state.find_disk(name).filter(is_own).ok_or_else(|| Rejection::Invalid {
+                field: "disk".to_owned(),
+                why: reasons::snapshot_disk_not_own(&name),
+            })
+        };
+        self.named(find).await
+    }
+
     pub(super) async fn snapshot(&self, vm: VmId, name: &str) -> Result<SnapshotId, Problem> {
         self.named(|state| find::snapshot(state, vm, name)).await.map_err(|mut problem| {
             // The rejection does not know the VM, so its hint has a placeholder.
@@ -26,10 +43,30 @@ pub async fn list(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
     reader.item(query, |state| reader.caller.vm(state, name).map(|(vm, _)| VmSnapshots::of(state, vm))).await
 }
 
-pub async fn create(writer: &Writer, name: &str, body: SnapshotCreate) -> Result<WriteResponse, Problem> {
+pub async fn create(writer: &Writer, name: &str, body: impl Into<SnapshotRequest>) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
-    let SnapshotCreate { name, note, memory } = body;
-    writer.write(StorageCommand::SnapshotCreate { vm, name, note, memory }.into()).await
+    let SnapshotRequest { name, note, memory, disks } = body.into();
+    let Some(names) = disks else {
+        return writer.write(StorageCommand::SnapshotCreate { vm, name, note, memory }.into()).await;
+    };
+    let mut disks = BTreeSet::new();
+    for name in &names {
+        disks.insert(writer.disk_of_vm(vm, name).await?);
+    }
+    writer.write(StorageCommand::SnapshotCreatePartial { vm, name, note, memory, disks }.into()).await
+}
+
+pub async fn remove_disk(writer: &Writer, name: &str, snapshot: &str, disk: &str) -> Result<WriteResponse, Problem> {
+    let vm = writer.vm(name).await?;
+    let (snapshot, disk) = (writer.snapshot(vm, snapshot).await?, writer.disk_of_vm(vm, disk).await?);
+    writer.write(StorageCommand::SnapshotRemoveDisk { vm, snapshot, disk }.into()).await
+}
+
+pub async fn details(reader: &Reader, name: &str, query: &ReadQuery) -> Result<List<SnapshotDetails>, Problem> {
+    let Item { applied_seq, item } = reader
+        .item(query, |state| reader.caller.vm(state, name).map(|(vm, _)| SnapshotDetails::all(state, vm)))
+        .await?;
+    Ok(List { applied_seq, items: item })
 }
 
 pub async fn schedule(writer: &Writer, name: &str, body: SnapshotSchedule) -> Result<WriteResponse, Problem> {

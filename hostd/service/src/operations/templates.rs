@@ -2,13 +2,14 @@
 
 use hostd_api::Problem;
 use hostd_api::inventory::ChosenId;
+use hostd_api::pool_member::PoolVmBody;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{
     OriginalBody, PoolBody, PoolSetBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone, find,
 };
 use hostd_api::write::WriteResponse;
-use statemachine::command::{CloneSource, Command, StorageCommand, VmCopy};
+use statemachine::command::{CloneSource, Command, InventoryCommand, StorageCommand, VmCopy};
 use statemachine::project::OwnedObject;
 use statemachine::reasons;
 use statemachine::rejection::EntityKind;
@@ -16,6 +17,7 @@ use statemachine::state::{PoolKey, Roles, Scope, UserRole};
 use statemachine::storage::{TemplateId, VmPool};
 use statemachine::{State, names};
 
+use super::guest_secrets::SealedSecrets;
 use super::project_access::{is_selected, is_selected_or_shared};
 use super::{FilteredReader, Writer};
 
@@ -107,9 +109,13 @@ pub async fn clone_with(
         }
         OriginalBody::Vm(_) | OriginalBody::Snapshot { .. } => writer.reject_without_admin_cluster()?,
     }
-    let VmClone { name, from, full, storage, spec } = body;
+    let request = (cluster, &body, id.as_ref().map(|id| id.0), keep_tpm);
+    let (writer, secrets) = SealedSecrets::of(writer, body.spec.secrets(), &request).await?;
+    let (writer, VmClone { name, from, full, storage, spec }) = (&writer, body);
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
-    let (paths, change) = (super::vms::paths_of(&spec).collect(), Box::new(spec.into()));
+    let paths = super::vms::paths_of(&spec).collect();
+    let mut change = Box::new(statemachine::command::VmSpecChange::from(spec));
+    secrets.apply_to(&mut change.fields);
     let cluster = match cluster {
         Some(name) => Some(writer.cluster(name).await?),
         None => None,
@@ -165,6 +171,13 @@ pub async fn set_pool_with(writer: &Writer, name: String, body: PoolSetBody) -> 
 pub async fn remove_pool(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     writer.hide_foreign(OwnedObject::pool(&names::normal(name)), name).await?;
     writer.write(StorageCommand::PoolRemove { name: names::normal(name) }.into()).await
+}
+
+pub async fn add_pool_vm(writer: &Writer, name: &str, body: PoolVmBody) -> Result<WriteResponse, Problem> {
+    let (pool, vm) = (names::normal(name), writer.vm(&body.vm).await?);
+    writer
+        .write(InventoryCommand::PoolVmAdd { pool, vm, is_taken: body.taken, allows_reset: body.allow_reset }.into())
+        .await
 }
 
 pub async fn take(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {

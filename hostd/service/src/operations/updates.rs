@@ -11,13 +11,16 @@ use hostd_api::write::WriteResponse;
 use statemachine::command::{AtomicPart, Command, HostChange};
 use statemachine::state::{MachineType, Vm};
 
+use super::guest_secrets::SealedSecrets;
 use super::{Writer, image_check, vms};
 
 const PARTLY_APPLIED: &str = "; other changes of this request were applied";
 
 pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<VmUpdateResponse, Problem> {
     let vm = writer.vm(name).await?;
-    let (mut parts, mut paths) = (Vec::new(), Vec::new());
+    let texts = update.definition.as_ref().and_then(|patch| patch.spec.as_ref()).map(|spec| spec.secrets());
+    let (writer, secrets) = SealedSecrets::of(writer, texts.unwrap_or_default(), &(vm, &update)).await?;
+    let (writer, mut parts, mut paths) = (&writer, Vec::new(), Vec::new());
     let plugged = update.definition.as_ref().map(plugged_ids).unwrap_or_default();
     if let Some(mut patch) = update.definition {
         let mut disks = patch.spec.as_ref().and_then(|spec| spec.disks.clone()).unwrap_or_default();
@@ -29,6 +32,7 @@ pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<VmUpdat
         image_check::check(writer, disks.iter()).await?;
         let scheduling = patch.scheduling.take().map(|body| Box::new(body.into()));
         let mut change = Box::new(patch.into_change());
+        secrets.apply_to(&mut change.spec.fields);
         let has_hotplug = writer.host.member.fold().state.feature_level() >= MachineType::VERSION_3_LEVEL;
         if update.defer_resize == Some(true) && has_hotplug {
             change.spec.defer_resize();

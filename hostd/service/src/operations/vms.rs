@@ -19,6 +19,7 @@ use statemachine::rejection::EntityKind;
 use statemachine::state::{Roles, RunInitialization};
 use statemachine::{Fold, HostId, Seq, State, VmId};
 
+use super::guest_secrets::{self, SealedSecrets};
 use super::project_access::is_selected;
 use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::cluster::Cluster;
@@ -39,9 +40,13 @@ pub(super) fn paths_of(spec: &VmSpecBody) -> impl Iterator<Item = String> {
 }
 
 async fn define(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
-    let VmCreate { name, cluster, run_strategy, spec, scheduling } = body;
+    guest_secrets::reject_masks(body.spec.secrets())?;
+    let (writer, secrets) =
+        SealedSecrets::of(writer, body.spec.secrets(), &(&body, id.as_ref().map(|id| id.0))).await?;
+    let (writer, VmCreate { name, cluster, run_strategy, spec, scheduling }) = (&writer, body);
     image_check::check(writer, spec.disks.iter().flatten()).await?;
-    let spec = spec.into_spec();
+    let mut spec = spec.into_spec();
+    secrets.apply_to_spec(&mut spec);
     if let Some(ChosenId(id)) = id {
         let scheduling = Box::new(scheduling.map(Into::into).unwrap_or_default());
         let object = NewObject::Vm { name, cluster, spec: Box::new(spec), run_strategy, scheduling };
@@ -72,9 +77,12 @@ pub async fn run_once(writer: &Writer, name: &str, body: VmRunOnce) -> Result<Wr
 /// Like [`run_once`], also with cloud-init settings or an unattend file.
 pub async fn run_once_with(writer: &Writer, name: &str, body: VmRunOnceBody) -> Result<WriteResponse, Problem> {
     let (vm, host) = vm_and_host(writer, name, body.host.as_deref()).await?;
+    let texts = [&body.password, &body.product_key, &body.domain_password].map(Option::as_ref);
+    let (writer, SealedSecrets(secrets)) = SealedSecrets::of(writer, texts, &(vm, &body)).await?;
     let paths = body.cdroms.clone().unwrap_or_default();
     let settings = VmRunOnce { host: None, boot_order: body.boot_order, cdroms: body.cdroms }.into_settings();
-    let initialization = Box::new(RunInitialization { first_boot: body.first_boot, unattend: body.unattend });
+    let VmRunOnceBody { first_boot, unattend, dns_search, sysprep, .. } = body;
+    let initialization = Box::new(RunInitialization { first_boot, unattend, dns_search, sysprep, secrets });
     let command = match initialization.is_empty() {
         true => Command::VmRunOnce { vm, host, settings, objections: Vec::new() },
         false => Command::VmRunOnceInitialize { vm, host, settings, initialization, objections: Vec::new() },

@@ -65,6 +65,11 @@ impl<'a> Notification<'a> {
             ("NetworkPathsReported", _) if self.event.data["failures"] != serde_json::json!({}) => Severity::Warning,
             ("HostNetworkChangeEnded", _) if self.event.data["failure"].is_null() => Severity::Normal,
             ("HostNetworkChangeEnded", _) => Severity::Warning,
+            ("ExternalEventRecorded", _) => match self.event.data["severity"].as_str() {
+                Some("error" | "alert") => Severity::Error,
+                Some("warning") => Severity::Warning,
+                _ => Severity::Normal,
+            },
             _ => Severity::Normal,
         }
     }

@@ -46,6 +46,8 @@ impl Work<'_> {
         let bytes = info.virtual_size.max(target.bytes).next_multiple_of(512);
         // Deleting the staged volume of a disk with `wipe` must not depend on a link count.
         let may_link = !target.wipe && bytes <= StoredDisk::MAX_BYTES && !self.has_other_writer(from, to);
+        // The staged volume of an overwrite can be longer than its image.
+        let may_link = may_link && self.volume(from)?.bytes == image.bytes;
         if let Some(file) = self.volumes.store(target.domain)?.file(to).filter(|_| may_link) {
             let needs_no_conversion = match (target.allocation, image.format) {
                 (Allocation::Sparse, _) => is_raw,

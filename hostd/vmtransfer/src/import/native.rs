@@ -30,6 +30,7 @@ pub(crate) fn definition(vm: &VmView, files: &[(&str, &str)], variables: Option<
     (spec.smbios.uuid, spec.smbios.serial) = (Some(spec.smbios.uuid_of(vm.id)), spec.smbios.serial_of(vm.id));
     // cloud-init treats every import as a new instance.
     spec.instance_id = Default::default();
+    spec.remove_secrets();
     // The request has the same fields as the view, so a new field needs no code here.
     let mut definition: VmCreate = serde_json::from_value(serde_json::json!({
         "name": vm.name, "run_strategy": vm.run_strategy, "spec": spec, "scheduling": vm.scheduling,

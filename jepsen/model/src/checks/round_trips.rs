@@ -51,7 +51,7 @@ pub fn run(world: &World, name: &str, scenario: Scenario, seed: u64) -> Checked 
     // The leader resets or deletes these VMs by itself.
     let state = world.state();
     let is_managed = |id| state.pool_members.contains(&id) || state.replicas.contains(&id) || state.is_drill_guest(id);
-    let Some(vm) = draw.vm_where(|id, _| !is_managed(id)) else { return Ok(()) };
+    let Some(vm) = draw.vm_where(|id, _| !is_managed(id) && !state.is_held_by_import(id)) else { return Ok(()) };
     let mut trip = RoundTrip { name, world: world.clone(), draw: &draw, vm };
     match trip.prepare().and_then(|()| scenario(&mut trip)).and_then(|()| Ok(super::check_state(&trip.world)?)) {
         Ok(()) => world.count_accepted(name.to_owned()),

@@ -107,6 +107,7 @@ fn workloads(state: &State) -> Commands {
         (vm, _) in replicas => "Backup.Standby.Cancel" {"vms": [vm]};
         (vm, _) in replicas => "Backup.Standby.Disable" {"vms": [vm]};
         (vm, it) in vm_metadata if it.delete_protected => "Inventory.VmMetadataSet" {"vm": vm, "change": unprotect};
+        (vm, _) in vm_imports => "VmImport.Remove" {"vm": vm, "force": true};
         (vm, _) in vms => "VmStop" {"vm": vm, "mode": "power_off"};
         (vm, _) in vms => "VmDelete" {"vm": vm};
         (template, _) in templates => "Storage.TemplateRemove" {"template": template};

@@ -8,6 +8,7 @@ mod hosts;
 mod networks;
 mod projects;
 mod storage;
+mod vm_imports;
 mod vms;
 
 use serde_json::Value;
@@ -68,6 +69,7 @@ pub const AREAS: &[&[Generator]] = &[
     access::GENERATORS,
     projects::GENERATORS,
     host_devices::GENERATORS,
+    vm_imports::GENERATORS,
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Generator> {

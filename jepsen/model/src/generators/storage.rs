@@ -39,11 +39,20 @@ generators! { draw;
     "Storage.DiskAdopt" Infrastructure 8
         => {"vm": draw.vm_where(|_, vm| vm.spec.disks.iter().any(|it| DiskId::of_path(&it.path).is_none()))?};
     "Storage.DiskOverwrite" Infrastructure 3 => {"disk": draw.disk()?};
+    "Storage.DiskOverwriteWith" Infrastructure 3 => {"disk": draw.disk()?, "mode": "InPlace"};
+    "Storage.DiskRemoveWithSnapshots" Tenant 3 => {"disk": draw.disk()?};
     "Storage.DiskOverwriteCommit" Infrastructure 20
         => {"job": draw.pick(draw.state.jobs.iter().filter(|(_, it)| it.kind == JobKind::Overwrite))?.0};
 
     "Storage.SnapshotCreate" Tenant 16
         => {"vm": draw.vm()?, "name": draw.name("snapshot"), "note": "", "memory": draw.one_in(3)};
+    "Storage.SnapshotCreatePartial" Tenant 4, vm = draw.vm()? => {
+        "vm": vm, "name": draw.name("snapshot"), "note": "", "memory": false,
+        "disks": Vec::from_iter(draw.pick(statemachine::storage::own_disks_of(&draw.state.vms.get(&vm)?.spec))),
+    };
+    "Storage.SnapshotRemoveDisk" Tenant 4, (vm, snapshot) = draw.snapshot()? => {
+        "vm": vm, "snapshot": snapshot, "disk": draw.pick(draw.state.snapshots.get(&(vm, snapshot))?.volumes.keys())?,
+    };
     "Storage.SnapshotRestore" Tenant 14, (vm, snapshot) = draw.snapshot()?
         => {"vm": vm, "snapshot": snapshot, "preview": draw.flag(), "memory": draw.flag()};
     "Storage.SnapshotRemove" Tenant 6, (vm, snapshot) = draw.snapshot()? => {"vm": vm, "snapshot": snapshot};

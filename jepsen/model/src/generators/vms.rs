@@ -27,13 +27,19 @@ generators! { draw;
         ]),
     ]};
     "VmDelete" Tenant 8 => {"vm": draw.vm()?};
-    "Inventory.CreateWithId" Admin 2
-        => {"id": draw.uuid(), "object": {"Vm": merged(definition(draw)?, json!({"scheduling": {}}))}};
+    "Inventory.CreateWithId" Admin 2, id = super::vm_imports::chosen_id(draw)
+        => {"id": id, "object": {"Vm": merged(definition(draw)?, json!({"scheduling": {}}))}};
     "Inventory.VmClusterSet" Admin 4 => {"vm": draw.vm()?, "cluster": draw.cluster()?};
     "Inventory.VmMetadataSet" Tenant 4 => {"vm": draw.vm()?, "change": metadata(draw)};
     "Inventory.Annotate" Tenant 3 => {
         "object": draw.pick([json!({"vm": draw.vm()?}), json!({"disk": draw.disk()?})]),
         "values": {"note": draw.name("text")},
+    };
+    "Inventory.ExternalEventRecord" Admin 1 => {"event": {
+        "origin": "monitor", "custom_id": draw.below(4), "severity": "warning", "message": "full", "vm": draw.vm()?,
+    }};
+    "Inventory.PoolVmAdd" Admin 2 => {
+        "pool": draw.name_in(&draw.state.pools)?, "vm": draw.vm()?, "is_taken": draw.flag(), "allows_reset": true,
     };
     "Inventory.InstanceTypeSet" Admin 2 => {"name": draw.name("type"), "is_new": true, "vcpus": 1, "memory_mib": 128};
     "Inventory.InstanceTypeRemove" Admin 2 => {"name": draw.name_in(&draw.state.instance_types)?};
@@ -47,7 +53,10 @@ generators! { draw;
         => {"vm": vm, "settings": {"boot_order": [device(draw, vm)?]}, "objections": []};
     "VmRunOnceInitialize" Tenant 4 => {
         "vm": draw.vm()?, "settings": {}, "objections": [],
-        "initialization": {"first_boot": {"user": {"name": ONE_TIME_USER}, "user_data": "#cloud-config\n"}},
+        "initialization": {
+            "first_boot": {"user": {"name": ONE_TIME_USER}, "user_data": "#cloud-config\n"},
+            "secrets": [null, null, null],
+        },
     };
     "VmStop" Tenant 12 => {"vm": draw.vm()?, "mode": draw.pick(["shutdown", "power_off"])};
     "VmReset" Tenant 2 => {"vm": draw.guest()?.0};

@@ -45,8 +45,7 @@ impl ScopeRules<'_> {
     }
 
     pub(in crate::decide) fn new_image(&self, from: &DiskOrigin) -> Option<Scope> {
-        let source = if let DiskOrigin::Copy(disk) = from { Some(OwnedObject::Disk(*disk)) } else { None };
-        self.with_objects(self.created_project()?, source)
+        self.with_objects(self.created_project()?, from.original().map(OwnedObject::Disk))
     }
 
     pub(in crate::decide) fn new_template(&self, from: CloneSource) -> Option<Scope> {
@@ -224,6 +223,11 @@ fn restricted_fields(state: &State, cluster: ClusterId, spec: &VmSpec) -> VmSpec
         on_panic: unset.on_panic,
         boot_order: unset.boot_order,
         unattend: unset.unattend,
+        dns_search: unset.dns_search,
+        sysprep: unset.sysprep,
+        password: unset.password,
+        product_key: unset.product_key,
+        domain_password: unset.domain_password,
         clipboard: unset.clipboard,
         ..spec.clone()
     };

@@ -98,7 +98,7 @@ fn subject(state: &State, command: &Command) -> Option<Subject> {
 }
 
 fn new_disk(from: &DiskOrigin) -> Subject {
-    Subject::New(if let DiskOrigin::Copy(disk) = from { Some(OwnedObject::Disk(*disk)) } else { None })
+    Subject::New(from.original().map(OwnedObject::Disk))
 }
 
 fn storage_subject(state: &State, command: &StorageCommand) -> Option<Subject> {
@@ -120,6 +120,7 @@ fn storage_subject(state: &State, command: &StorageCommand) -> Option<Subject> {
         }
         StorageCommand::DiskChange { disk, .. }
         | StorageCommand::DiskMove { disk, .. }
+        | StorageCommand::DiskOverwriteWith { disk, .. }
         | StorageCommand::DiskOverwrite { disk } => Subject::Existing(OwnedObject::Disk(*disk)),
         StorageCommand::DiskAdopt { vm, .. } => Subject::Existing(OwnedObject::Vm(*vm)),
         StorageCommand::DiskOverwriteCommit { job } => Subject::Existing(OwnedObject::Job(*job)),

@@ -141,7 +141,7 @@ fn limit_profile(profile: &mut NicProfile, later: &NicProfile) {
     profile.trunk = overlaps.filter(|range| range.first <= range.last).collect();
 }
 
-/// The NICs and the cloud-init SSH keys of VMs.
+/// The NICs, the cloud-init SSH keys and the passwords of VMs.
 pub(super) fn definitions(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for (&vm, known) in state.vms.iter() {
@@ -152,6 +152,11 @@ pub(super) fn definitions(state: &State, newest: &State) -> Vec<Event> {
         }
         if let Some(first_boot) = &mut spec.first_boot {
             limit_ssh_keys(first_boot, later.spec.first_boot.as_ref());
+        }
+        if !later.spec.password.is_set() {
+            spec.remove_password();
+        } else if spec.password.is_set() {
+            spec.password.clone_from(&later.spec.password);
         }
         if spec != *known.spec {
             events.push(VmSpecChanged { vm, spec: Arc::new(spec) }.into());

@@ -58,6 +58,7 @@ const REVOCATIONS: &[Revocation] = &[
     guest_access::further_addresses,
     guest_access::definitions,
     replicas,
+    super::vm_import::after_site_restore,
 ];
 
 impl SiteRestore<'_> {
@@ -80,6 +81,7 @@ impl SiteRestore<'_> {
                     | Event::SecurityGroupDefined(_)
                     | Event::ExtendedRulesDefined(_)
                     | Event::AddressSetDefined(_)
+                    | Event::VmImportChanged(_)
                     | Event::PhysicalNetworkDefined(_)
             )
         };
@@ -153,7 +155,7 @@ const _: fn(&State) = |state| {
         security_groups: _, port_forwards: _, floating_attachments: _, replicas: _, backup_schedules: _,
         projects: _, owners: _, project_objects: _, required_groups: _, device_mappings: _, repository_settings: _,
         group_schedules: _, extended_rules: _, address_sets: _, overlay_options: _, profile_options: _,
-        further_addresses: _,
+        vm_imports: _, further_addresses: _,
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,
@@ -166,12 +168,13 @@ const _: fn(&State) = |state| {
         evacuees: _, upgrades: _, fencings: _, machines: _, leaders: _, webhook_cursors: _, begun: _, domain_facts: _,
         domain_troubles: _, disks: _, disk_names: _, volumes: _, snapshots: _, snapshot_schedules: _, templates: _,
         pools: _, pool_members: _, attempts: _, ended_jobs: _, fence_device_checks: _, histories: _, vm_generations: _,
-        pool_tpm_resets: _, vf_profiles: _, dhcp_options: _,
+        pool_tpm_resets: _, vf_profiles: _, external_event_ids: _, dhcp_options: _,
         failing_fence_devices: _, stopped_services: _, suspended_watchdogs: _, last_vnis: _, addresses: _,
         vm_addresses: _, address_cursors: _, former_gateways: _, mac_pools: _, network_roles: _, floating_ranges: _,
         floating_ips: _, api_addresses: _, quotas: _, vm_metadata: _, vm_times: _, reboots: _, memory_policies: _,
         explicit_guarantees: _, instance_types: _, topologies: _, pinnings: _, repository_health: _, backup_tasks: _,
         ended_backup_tasks: _, protections: _, backup_volumes: _, drills: _, last_drills: _, site_backups: _,
+        disk_overwrites: _,
         lost_template_domains: _, recreated_disks: _, copy_statuses: _, backup_task_options: _,
         object_protections: _, backup_groups: _, unplanned_failovers: _, unreadable_repositories: _,
         restored_sites: _, claim_checks: _, annotations: _, remembered_order: _, open_volumes: _, permit_index: _,

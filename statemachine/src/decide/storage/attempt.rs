@@ -56,6 +56,7 @@ fn tasks(draft: &mut Draft<'_>, job: &Job) -> RuleResult<Vec<Task>> {
         JobStep::Make { volumes, then } => make(draft, job, volumes, then)?,
         JobStep::Fetch { copy, .. } => make(draft, job, std::slice::from_ref(copy), &StepEffect::Nothing)?,
         JobStep::Overwrite { staged, .. } => vec![Task::Receive(*staged)],
+        JobStep::Drain => Vec::new(),
         JobStep::Receive { disk } => vec![Task::Receive(draft.top(*disk)?.0)],
         JobStep::Move { disk, domain } => relocate(draft, *disk, *domain)?,
         JobStep::Merge { disk, .. } => merge(state, job, *disk),
@@ -104,6 +105,9 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &StepEffe
         systems.extend((known.content == DiskContent::Data).then_some(volume));
         tasks.push(match source {
             Source::Upload(image) => Task::Convert { from: draft.top(disk)?.0, image, to: volume },
+            Source::Staged(it) => {
+                Task::Convert { from: it.volume.ok_or(Rejection::StaleReport)?, image: it.image, to: volume }
+            }
             source => Task::Fill { volume, source },
         });
     }

@@ -23,6 +23,7 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
     let (content, beside) = match from {
         DiskOrigin::Upload(Image { format: ImageFormat::Iso, .. }) | DiskOrigin::BlankIso => (DiskContent::Iso, None),
         DiskOrigin::Copy(original) => draft.disk(*original).map(|disk| (disk.content, Some(disk.domain)))?,
+        DiskOrigin::Snapshot { disk, .. } => (DiskContent::Data, Some(draft.disk(*disk)?.domain)),
         DiskOrigin::Blank | DiskOrigin::Upload(_) => (DiskContent::Data, None),
     };
     let domain = domain::choose(draft, new.domain.or(beside))?;
@@ -57,6 +58,9 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
         }
         DiskOrigin::Upload(image) => upload(&name, volume, image)?,
         DiskOrigin::Copy(original) => copy(draft, volume, *original)?,
+        DiskOrigin::Snapshot { vm, snapshot, disk, overlay } => {
+            super::snapshot_disks::copy(draft, volume, (*vm, *snapshot), *disk, *overlay)?
+        }
     };
     (order.0.subject, order.0.product) = (name, Some(JobProduct::Disk(disk)));
     draft.set_created(Created::Disk(disk));
@@ -179,6 +183,7 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
     if order.0.domains.is_empty() && draft.state.domains_under([disk].into_iter()).into_iter().eq([domain]) {
         return Ok(());
     }
+    check_not_backing(draft, disk, &known)?;
     // The disks that are queued ahead will be on their new domains, which the same host has to reach.
     let ahead = draft.base.state.jobs.values().filter(|job| job.vm.is_some() && job.vm == order.0.vm);
     order.0.domains.extend(ahead.flat_map(|job| job.domains.iter().copied()).collect::<Vec<_>>());
@@ -194,6 +199,19 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
         order = order.make(vec![layer], StepEffect::Nothing);
     }
     order.step(JobStep::Move { disk, domain }).merge([disk]).submit(draft)
+}
+
+/// The volumes of a template never change their headers, so its thin clones simply keep them.
+fn check_not_backing(draft: &Draft<'_>, disk: DiskId, known: &StoredDisk) -> RuleResult {
+    if matches!(known.owner, DiskOwner::Template(_)) {
+        return Ok(());
+    }
+    let (state, shared) = (&draft.state, Usage::of(&draft.state).shared());
+    let mut own = shared.into_iter().filter(|(id, _)| state.volumes.get(id).is_some_and(|volume| volume.disk == disk));
+    match own.find_map(|(_, other)| state.disks.get(&other)) {
+        Some(other) => Err(state_error(EntityKind::Disk, &known.name, reasons::disk_backs_other(&other.name))),
+        None => Ok(()),
+    }
 }
 
 /// A move or a merge, which locks all disks of its VM but changes only the one that its last step merges.

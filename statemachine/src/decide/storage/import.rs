@@ -163,6 +163,9 @@ fn without_used_identifiers(draft: &Draft<'_>, vm: VmId, spec: &VmSpec) -> VmSpe
 }
 
 pub(super) fn checked(draft: &Draft<'_>, name: &str, spec: &VmSpec) -> RuleResult<Arc<VmSpec>> {
-    let formed = validate::vm_spec(&draft.context(), name, spec, Some(spec));
+    // The secrets are encrypted with the key of the site that wrote the description.
+    let mut spec = spec.clone();
+    spec.remove_secrets();
+    let formed = validate::vm_spec(&draft.context(), name, &spec, Some(&spec));
     formed.map(Arc::new).map_err(|why| validate::invalid(&format!("definition of {name}"), why.to_string()))
 }

@@ -97,6 +97,7 @@ impl JobRequest {
         }
         job.locks.iter().try_for_each(|disk| check_free(&draft.state, *disk))?;
         super::backup::live::check_job(&draft.state, &job)?;
+        crate::decide::vm_import::check_job(&draft.state, &job)?;
         let needs = needs(&draft.state, &job);
         job.domains.extend(domains(&draft.state, &job).into_iter().chain(needs.keys().copied()));
         job.ordered_ms = draft.base.clock_ms();
@@ -224,7 +225,9 @@ pub(super) fn cancel(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
     if found(draft.state.jobs.get(&id), EntityKind::Job, id)?.must_finish() {
         return Err(state_error(EntityKind::Job, &id.to_string(), reasons::JOB_SWITCHING_VOLUMES));
     }
-    end(draft, id, Some(reasons::JOB_CANCELED.to_owned()));
+    if !super::overwrite::defer_cancel(draft, id) {
+        end(draft, id, Some(reasons::JOB_CANCELED.to_owned()));
+    }
     Ok(())
 }
 
@@ -265,6 +268,7 @@ pub(in crate::decide) fn forget_host(context: &Context<'_>, host: HostId) -> Rul
     let decided = Draft::decide(context, |draft| {
         for (token, attempt) in context.state.attempts.iter().filter(|(_, attempt)| attempt.host == host) {
             draft.emit(AttemptEnded { job: attempt.job, token: *token, host, failure: None });
+            super::overwrite::finish_cancel(draft, attempt.job);
         }
         for (id, _) in context.state.jobs.iter().filter(|(_, job)| job.host == Some(host)) {
             end(draft, *id, Some(reasons::JOB_HOST_REMOVED.to_owned()));

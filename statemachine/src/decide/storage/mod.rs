@@ -21,6 +21,7 @@ mod outcome;
 mod overwrite;
 mod pool;
 mod snapshot;
+mod snapshot_disks;
 mod template;
 mod tpm;
 
@@ -67,6 +68,9 @@ command_table! {
     DiskCreate { disk, from: from @ DiskOrigin::BlankIso }:
         level 12, role Admin, scope new_image(from), isolation domain(disk.domain)
         => disk::create(draft, disk, from);
+    DiskCreate { disk, from: from @ DiskOrigin::Snapshot { .. } }:
+        level 13, role Admin, scope new_image(from), isolation domain(disk.domain)
+        => disk::create(draft, disk, from);
     DiskChange { disk, name, wipe }: level 11, role Admin, scope owner()
         => disk::change(draft, *disk, name.as_deref(), *wipe);
     DiskResize { disk, bytes }:
@@ -75,9 +79,12 @@ command_table! {
     DiskRemove { disk }:
         level 11, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
         => disk::remove(draft, *disk);
+    DiskRemoveWithSnapshots { disk }: level 13, role Admin, scope disk(*disk)
+        => snapshot_disks::remove_everywhere(draft, *disk);
     DiskMove { disk, domain }: level 11, role Admin, scope owner(), storage_roles move_disk(*disk, *domain)
         => disk::relocate(draft, *disk, *domain);
-    DiskOverwrite { disk }: level 12, role Admin, scope owner() => overwrite::begin(draft, *disk);
+    DiskOverwrite { disk }: level 12, role Admin, scope owner() => overwrite::begin(draft, *disk, None);
+    DiskOverwriteWith { disk, mode }: level 13, role Admin, scope owner() => overwrite::begin(draft, *disk, Some(*mode));
     DiskOverwriteCommit { job }: level 12, role Admin, scope owner() => overwrite::commit(draft, *job);
     DiskMerge { disk }: level 11, role Leader => disk::merge(draft, *disk);
     DiskAdopt { vm, domain }: level 11, role Admin => disk::adopt(draft, *vm, *domain);
@@ -85,6 +92,11 @@ command_table! {
     SnapshotCreate { vm, name, note, memory }:
         level 11, role AdminOrLeader, permission VmSnapshot, scope lasting_change(*vm)
         => snapshot::create(draft, *vm, name.as_deref(), note, *memory);
+    SnapshotCreatePartial { vm, name, note, memory, disks }:
+        level 13, role Admin, permission VmSnapshot, scope lasting_change(*vm)
+        => snapshot::create_partial(draft, *vm, name.as_deref(), note, *memory, disks);
+    SnapshotRemoveDisk { vm, snapshot, disk }: level 13, role Admin, permission VmSnapshot, scope lasting_change(*vm)
+        => snapshot_disks::remove(draft, *vm, *snapshot, *disk);
     SnapshotRestore { vm, snapshot, preview, memory }:
         level 11, role Admin, permission VmSnapshot, scope restore(*vm, *snapshot), isolation restore(*vm, *snapshot)
         => snapshot::restore(draft, *vm, *snapshot, *preview, *memory);

@@ -32,6 +32,9 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
     let failure = if let Outcome::Failed(why) = outcome { Some(why.clone()) } else { None };
     failure.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
     draft.emit(AttemptEnded { job: attempt.job, token, host, failure: failure.clone() });
+    if super::overwrite::finish_cancel(draft, attempt.job) {
+        return Ok(());
+    }
     let counts = |job: &&Job| job.attempt == Some(token) || mutant::is_on(Mutant::TokenNotCompared);
     let Some(job) = state.jobs.get(&attempt.job).filter(counts) else {
         if let Some(volume) = attempt.written().find_map(|id| state.volumes.get(&id)).filter(|_| attempt.fenced) {
@@ -100,7 +103,7 @@ impl CompletedAttempt<'_> {
             (JobStep::Make { then: StepEffect::Stage, .. }, Some(Task::Fill { volume, .. })) => {
                 return Ok(vec![JobStep::Overwrite { disk: draft.volume(*volume)?.disk, staged: *volume }]);
             }
-            (JobStep::Overwrite { .. }, _) => return Ok(vec![step.clone()]),
+            (JobStep::Overwrite { .. } | JobStep::Drain, _) => return Ok(vec![step.clone()]),
             (JobStep::Make { volumes, then }, _) => {
                 self.made(draft, volumes, then)?;
                 if volumes.iter().any(|volume| matches!(volume.source, Source::Upload(_))) {
@@ -278,6 +281,10 @@ fn replace(draft: &mut Draft<'_>, disk: DiskId, by: &BTreeMap<VolumeId, VolumeId
 }
 
 pub(super) fn replace_in_snapshots(draft: &mut Draft<'_>, by: &BTreeMap<VolumeId, VolumeId>) {
+    // A moved overlay gets its own copies of another disk's volumes. The snapshots of that disk keep the originals.
+    let disk_of = |id: &VolumeId| draft.state.volumes.get(id).map(|volume| volume.disk);
+    let by: BTreeMap<_, _> =
+        by.iter().filter(|(old, new)| disk_of(old) == disk_of(new)).map(|(old, new)| (*old, *new)).collect();
     let snapshots = draft.base.state.snapshots.iter();
     for ((vm, snapshot), known) in snapshots.filter(|(_, it)| it.all_volumes().any(|id| by.contains_key(&id))) {
         let mut definition = known.clone();

@@ -1,21 +1,24 @@
-//! Overwrites parts of an existing disk, all or nothing (ADR 53).
+//! Overwrites parts of an existing disk (ADR 53, ADR 83).
 //!
-//! The client writes to a raw copy. The disk keeps its top volume until the last step, so a canceled job has nothing to
-//! undo.
+//! By default the client writes to a raw copy, or to an image file. The disk keeps its top volume until the last step,
+//! so a canceled job has nothing to undo. In place, the client writes to the top, and the job keeps its lock until no
+//! write can land any more.
 
 use super::draft::{Draft, state_error};
 use super::job::{self, JobRequest};
-use super::{RuleResult, attach};
+use super::{RuleResult, attach, generation};
 use crate::decide::context::found;
-use crate::event::JobAdvanced;
+use crate::decide::validate;
+use crate::event::{DiskOverwriteBegan, JobAdvanced};
 use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::State;
 use crate::storage::{
-    Allocation, DiskContent, DiskId, DiskOwner, JobId, JobKind, JobStep, NewVolume, Source, StepEffect, VolumeId,
+    Allocation, DiskContent, DiskId, DiskOwner, Image, JobId, JobKind, JobStep, MIB, NewVolume, OverwriteMode, Source,
+    StagedImage, StepEffect, StoredDisk, VolumeId, format_size, qcow2_file_limit,
 };
 
-pub(super) fn begin(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
+pub(super) fn begin(draft: &mut Draft<'_>, disk: DiskId, mode: Option<OverwriteMode>) -> RuleResult {
     let known = draft.disk(disk)?;
     if known.content == DiskContent::Variables || matches!(known.owner, DiskOwner::Template(_)) {
         return Err(state_error(EntityKind::Disk, &known.name, reasons::DISK_NOT_OVERWRITABLE));
@@ -28,8 +31,38 @@ pub(super) fn begin(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     draft.state.jobs = draft.base.state.jobs.clone();
     let result = copy(draft, disk, draft.top(disk)?.0)?;
     let staged = NewVolume { allocation: Allocation::Sparse, ..result.clone() };
-    job::check_space(draft, vec![staged.clone(), result])?;
-    order.make(vec![staged], StepEffect::Stage).submit(draft)
+    match mode {
+        None => {
+            job::check_space(draft, vec![staged.clone(), result])?;
+            order.make(vec![staged], StepEffect::Stage).submit(draft)
+        }
+        Some(OverwriteMode::InPlace) => begin_in_place(draft, order, disk),
+        Some(OverwriteMode::Image { format, bytes }) => {
+            let bytes = bytes.unwrap_or_else(|| qcow2_file_limit(result.bytes).min(StoredDisk::MAX_BYTES));
+            if !(1..=StoredDisk::MAX_BYTES).contains(&bytes) {
+                let why = reasons::image_size_invalid(&format_size(StoredDisk::MAX_BYTES));
+                return Err(validate::invalid("image", why));
+            }
+            // A client skips the holes of its file.
+            let file = NewVolume { bytes: bytes.next_multiple_of(MIB), source: Source::Zeros, ..staged };
+            let image = StagedImage { volume: None, image: Image { format, bytes, sha256: None } };
+            let result = NewVolume { source: Source::Staged(Box::new(image)), ..result };
+            order.make(vec![file], StepEffect::Stage).make(vec![result], StepEffect::RenewGeneration).submit(draft)
+        }
+    }
+}
+
+/// A cancellation keeps the writes, so the change is recorded before the first one.
+fn begin_in_place(draft: &mut Draft<'_>, order: JobRequest, disk: DiskId) -> RuleResult {
+    if draft.state.has_unsettled_header(disk) {
+        return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, reasons::DISK_NEEDS_NEW_LAYER));
+    }
+    order.step(JobStep::Overwrite { disk, staged: draft.top(disk)?.0 }).submit(draft)?;
+    draft.emit(DiskOverwriteBegan { disk });
+    if draft.disk(disk)?.content == DiskContent::Data {
+        draft.base.state.vms_with(disk).for_each(|(vm, _)| generation::renew(draft, vm));
+    }
+    Ok(())
 }
 
 /// With the allocation of the disk's first volume, because a snapshot makes every top thin.
@@ -45,19 +78,57 @@ pub(super) fn is_being_written(state: &State, job: JobId, staged: VolumeId) -> b
     state.attempts.values().any(|attempt| attempt.job == job && attempt.written().any(|volume| volume == staged))
 }
 
+fn has_attempt(state: &State, job: JobId) -> bool {
+    state.attempts.values().any(|attempt| attempt.job == job)
+}
+
+/// Defers the cancellation of a job while its write may still land on the disk. Returns whether it did.
+pub(super) fn defer_cancel(draft: &mut Draft<'_>, id: JobId) -> bool {
+    let Some(job) = draft.state.jobs.get(&id).filter(|_| has_attempt(&draft.state, id)) else { return false };
+    if draft.state.disk_written_in_place(job).is_none() {
+        return job.is_draining();
+    }
+    draft.emit(JobAdvanced { job: id, steps: vec![JobStep::Drain] });
+    true
+}
+
+/// Ends a draining job after its last attempt. Returns whether it did.
+pub(super) fn finish_cancel(draft: &mut Draft<'_>, id: JobId) -> bool {
+    let is_drained = draft.state.jobs.get(&id).is_some_and(|job| job.is_draining()) && !has_attempt(&draft.state, id);
+    if is_drained {
+        job::end(draft, id, Some(reasons::JOB_CANCELED.to_owned()));
+    }
+    is_drained
+}
+
 pub(super) fn commit(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
-    let job = found(draft.base.state.jobs.get(&id), EntityKind::Job, id)?;
+    let state = draft.base.state;
+    if state.ended_jobs.get(&id).is_some_and(|job| job.kind == JobKind::Overwrite && job.failure.is_none()) {
+        return Ok(());
+    }
+    let job = found(state.jobs.get(&id), EntityKind::Job, id)?;
+    let reject = |why| Err(state_error(EntityKind::Job, &id.to_string(), why));
     let (disk, staged) = match job.steps.first() {
-        Some(JobStep::Overwrite { disk, staged }) if !is_being_written(&draft.state, id, *staged) => (*disk, *staged),
+        Some(JobStep::Overwrite { disk, staged }) if !is_being_written(state, id, *staged) => (*disk, *staged),
         Some(JobStep::Make { then: StepEffect::RenewGeneration, .. }) if job.kind == JobKind::Overwrite => {
             return Ok(());
         }
-        _ => {
-            let why = reasons::OVERWRITE_NOT_WAITING;
-            return Err(state_error(EntityKind::Job, &id.to_string(), why));
-        }
+        _ => return reject(reasons::OVERWRITE_NOT_WAITING),
     };
-    let volumes = vec![copy(draft, disk, staged)?];
+    if state.disk_written_in_place(job).is_some() {
+        job::end(draft, id, None);
+        return Ok(());
+    }
+    let mut result = copy(draft, disk, staged)?;
+    if let Some(image) = job.staged_image() {
+        // The progress is the end of the highest write.
+        let image = Image { bytes: job.progress.done_bytes, ..image.clone() };
+        if image.bytes == 0 {
+            return reject(reasons::OVERWRITE_HAS_NO_IMAGE);
+        }
+        result.source = Source::Staged(Box::new(StagedImage { volume: Some(staged), image }));
+    }
+    let volumes = vec![result];
     // A rejection keeps what was written, whereas a failure of the last step discards it.
     job::check_space(draft, volumes.clone())?;
     draft.emit(JobAdvanced { job: id, steps: vec![JobStep::Make { volumes, then: StepEffect::RenewGeneration }] });

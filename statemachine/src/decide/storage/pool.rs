@@ -106,7 +106,7 @@ pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> RuleResult {
         draft.set_created(Created::Vm(vm));
         return draft.apply_rule(|context| vm::want_running(context, vm));
     }
-    let free = state.members_of(name).filter(|(_, member)| !member.taken);
+    let free = state.members_of(name).filter(|(id, member)| !member.taken && !state.is_held_by_import(*id));
     let rank = |id: &VmId| {
         state
             .vms

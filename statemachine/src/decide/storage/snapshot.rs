@@ -1,5 +1,7 @@
 //! Snapshot commands. A restore deletes no snapshot: later ones remain as a branch.
 
+use std::collections::BTreeSet;
+
 use super::draft::{Draft, free_name, new_snapshot_name, state_error};
 use super::job::{self, JobRequest};
 use super::{RuleResult, attach};
@@ -22,11 +24,36 @@ const KEPT_MAX: u8 = 24;
 
 pub(super) fn create(draft: &mut Draft<'_>, id: VmId, name: Option<&str>, note: &str, memory: bool) -> RuleResult {
     let is_scheduled = matches!(draft.base.request.actor, Actor::Duty(_));
-    take(draft, id, if is_scheduled { SnapshotKind::Scheduled } else { SnapshotKind::Manual }, name, note, memory)
+    let kind = if is_scheduled { SnapshotKind::Scheduled } else { SnapshotKind::Manual };
+    take(draft, id, kind, name, note, memory, None)
+}
+
+pub(super) fn create_partial(
+    draft: &mut Draft<'_>,
+    id: VmId,
+    name: Option<&str>,
+    note: &str,
+    memory: bool,
+    disks: &BTreeSet<DiskId>,
+) -> RuleResult {
+    take(draft, id, SnapshotKind::Manual, name, note, memory, Some(disks))
+}
+
+/// Those of the VM's `own` disks that are `chosen`, and its UEFI variables, which belong to the definition.
+fn select(draft: &Draft<'_>, mut own: Vec<DiskId>, chosen: &BTreeSet<DiskId>, memory: bool) -> RuleResult<Vec<DiskId>> {
+    if let Some(other) = chosen.iter().find(|disk| !own.contains(disk)) {
+        return Err(validate::invalid("disks", reasons::snapshot_disk_not_own(other)));
+    }
+    let count = own.len();
+    own.retain(|id| chosen.contains(id) || draft.disk(*id).is_ok_and(|disk| disk.content == DiskContent::Variables));
+    match memory && own.len() < count {
+        true => Err(validate::invalid("disks", reasons::SNAPSHOT_MEMORY_NEEDS_ALL_DISKS)),
+        false => Ok(own),
+    }
 }
 
 pub(super) fn checkpoint(draft: &mut Draft<'_>, id: VmId, name: String) -> RuleResult {
-    take(draft, id, SnapshotKind::Checkpoint, Some(&name), "Makes the next backup incremental", false)
+    take(draft, id, SnapshotKind::Checkpoint, Some(&name), "Makes the next backup incremental", false, None)
 }
 
 fn take(
@@ -36,9 +63,14 @@ fn take(
     name: Option<&str>,
     note: &str,
     memory: bool,
+    chosen: Option<&BTreeSet<DiskId>>,
 ) -> RuleResult {
     let (vm, order) = (draft.vm(id)?, JobRequest::on_vm(draft, JobKind::Snapshot, id)?);
     let disks = if kind == SnapshotKind::Checkpoint { backed_up_disks(&vm)? } else { stored_disks(&vm)? };
+    let disks = match chosen {
+        Some(chosen) => select(draft, disks, chosen, memory)?,
+        None => disks,
+    };
     let others = draft.base.state.snapshots_of(id);
     let is_taken = |name: &str| name == Snapshot::BEFORE_PREVIEW || others.iter().any(|(_, other)| other.name == name);
     let stem = if kind == SnapshotKind::Scheduled { "scheduled" } else { "snapshot" };
@@ -147,8 +179,17 @@ pub(super) fn restore(
     if memory && known.memory.is_some() {
         order.0.host = host_for_memory(&draft.state, &vm, &known)?;
     }
-    let volumes =
+    let mut volumes =
         known.volumes.iter().map(|(disk, volume)| from(draft, *disk, *volume)).collect::<RuleResult<Vec<_>>>()?;
+    // The disks that a partial snapshot lacks keep their content. The undo of a preview reverts them too.
+    let is_left_out = |disk: &DiskId| !known.is_checkpoint() && !known.volumes.contains_key(disk);
+    for disk in own_disks_of(&known.spec).filter(is_left_out) {
+        let Ok((top, _)) = draft.top(disk) else { continue };
+        order.0.locks.insert(disk);
+        if preview {
+            volumes.push(from(draft, disk, top)?);
+        }
+    }
     order
         .make(volumes, StepEffect::Restore { snapshot, preview, memory })
         .merge(known.volumes.into_keys())
@@ -161,11 +202,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId) -> R
     if known.is_checkpoint() && matches!(draft.base.request.actor, Actor::Duty(_)) {
         order.0.kind = JobKind::CheckpointMerge;
     }
-    let reads_it =
-        |job: &crate::storage::Job| job.sources().iter().any(|read| known.all_volumes().any(|id| id == *read));
-    if let Some((id, reader)) = draft.state.jobs.iter().find(|(_, job)| reads_it(job)) {
-        return Err(state_error(EntityKind::Snapshot, &known.name, job::busy_message(&draft.state, (*id, reader))));
-    }
+    check_unread(draft, &known)?;
     let disks: Vec<_> = known.volumes.into_keys().filter(|disk| draft.state.disks.contains(disk)).collect();
     if known.kind == SnapshotKind::BeforePreview {
         attach::disown_after_preview(&draft.state, vm).into_iter().for_each(|event| draft.emit(event));
@@ -173,6 +210,14 @@ pub(super) fn remove(draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId) -> R
     draft.emit(SnapshotRemoved { vm, snapshot, name: known.name });
     order.0.locks.extend(&disks);
     if disks.is_empty() { Ok(()) } else { order.merge(disks).submit(draft) }
+}
+
+pub(super) fn check_unread(draft: &Draft<'_>, snapshot: &Snapshot) -> RuleResult {
+    let reads_it =
+        |job: &crate::storage::Job| job.sources().iter().any(|read| snapshot.all_volumes().any(|id| id == *read));
+    draft.state.jobs.iter().find(|(_, job)| reads_it(job)).map_or(Ok(()), |(id, reader)| {
+        Err(state_error(EntityKind::Snapshot, &snapshot.name, job::busy_message(&draft.state, (*id, reader))))
+    })
 }
 
 pub(super) fn schedule(draft: &mut Draft<'_>, vm: VmId, schedule: Option<SnapshotSchedule>) -> RuleResult {

@@ -214,11 +214,16 @@ pub(super) fn without_identity(spec: &VmSpec) -> VmSpec {
     spec.uefi_variables.take_if(|_| !spec.machine.has_variables());
     if let Some(first_boot) = &mut spec.first_boot {
         first_boot.host_name.clear();
-        first_boot
-            .interfaces
-            .iter_mut()
-            .for_each(|interface| (interface.addresses, interface.gateway) = (Vec::new(), None));
-        first_boot.interfaces.dedup();
+        for mut interface in std::mem::take(&mut first_boot.interfaces) {
+            interface.addresses.retain(|address| crate::state::Interface::is_ipv6_method(address));
+            interface.gateway = None;
+            if !first_boot.interfaces.contains(&interface) {
+                first_boot.interfaces.push(interface);
+            }
+        }
+    }
+    if spec.sysprep.is_set() {
+        crate::state::Sysprep::ANY_NAME.clone_into(&mut spec.sysprep.computer_name);
     }
     spec
 }

@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use super::{DISK_ID_MAX, device, identity, invalid, limits, path, place, text};
 use crate::decide::Context;
 use crate::first_boot::{self, FirstBootError};
-use crate::ids::VmId;
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{
@@ -33,6 +32,7 @@ pub(in crate::decide) fn vm_spec(
     // Disks are checked first, because the path of the UEFI variables is derived from them.
     disks(&spec.disks)?;
     variables(&mut spec, known.and_then(|known| retained_variables(context, known)))?;
+    super::first_boot::normalize(context, name, &mut spec, known)?;
     first_boot(context, name, &mut spec, known)?;
     unattend(&mut spec, known)?;
     super::host_devices::normalize(&mut spec, known)?;
@@ -242,7 +242,14 @@ fn first_boot(context: &Context<'_>, name: &str, spec: &mut VmSpec, known: Optio
         return Ok(());
     };
     let former_nics = known.map_or(&[][..], |known| &known.nics);
-    if known.is_some_and(|known| known.first_boot.as_ref() == Some(&first_boot)) {
+    let has_dns = !first_boot.dns.is_empty() || !spec.dns_search.is_empty();
+    let gets_first_nic = has_dns && former_nics.is_empty() && !spec.nics.is_empty();
+    let is_same = |known: &VmSpec| {
+        known.first_boot.as_ref() == Some(&first_boot)
+            && known.dns_search == spec.dns_search
+            && known.password.is_set() == spec.password.is_set()
+    };
+    if known.is_some_and(is_same) && !gets_first_nic {
         // Removing a NIC also removes its cloud-init settings.
         let has = |nics: &[Nic], interface: &Interface| nics.iter().any(|nic| nic.id == interface.nic);
         first_boot.interfaces.retain(|interface| has(&spec.nics, interface) || !has(former_nics, interface));
@@ -250,6 +257,15 @@ fn first_boot(context: &Context<'_>, name: &str, spec: &mut VmSpec, known: Optio
         return Ok(());
     }
     let reject = |error: FirstBootError| invalid("cloud-init settings", error.to_string());
+    if !spec.dns_search.is_empty() && first_boot.interfaces.is_empty() {
+        match &spec.nics[..] {
+            [] => {}
+            [only] => {
+                first_boot.interfaces.push(Interface { nic: only.id.clone(), addresses: Vec::new(), gateway: None })
+            }
+            _ => return Err(reject(FirstBootError::DnsWithoutCard)),
+        }
+    }
     let first_boot = first_boot::tidied(&first_boot, name, &spec.nics).map_err(reject)?;
     let bounds = [
         ("name servers", first_boot.dns.len(), FirstBoot::MAX_DNS),
@@ -258,8 +274,10 @@ fn first_boot(context: &Context<'_>, name: &str, spec: &mut VmSpec, known: Optio
     if let Some((what, count, max)) = bounds.into_iter().find(|(_, count, max)| count > max) {
         return Err(invalid("cloud-init settings", reasons::cloud_init_limit(&count, &what, &max)));
     }
-    // Any VM id works here, because it only determines the MAC addresses.
-    first_boot::seed(&first_boot, VmId::default(), &spec.nics).map_err(reject)?;
+    if first_boot.is_ignition() && has_dns {
+        return Err(invalid("cloud-init settings", seed::SeedExtrasError::IgnitionNetwork.to_string()));
+    }
+    first_boot::check(&first_boot, spec).map_err(reject)?;
     spec.first_boot = Some(first_boot);
     spec.names_cards = !spec.nics.is_empty() && context.level() >= 4;
     Ok(())

@@ -32,6 +32,7 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::VfProfiles", "Event::VfProfileDefined"),
     ("StateEntry::DeviceBookings", "Event::VmHostDevicesBooked"),
     ("StateEntry::HostCapabilities", "Event::HostCapabilitiesReported"),
+    ("StateEntry::DiskOverwrite", "Event::DiskOverwriteBegan"),
     ("StateEntry::RecreatedDisk", "Event::DiskRecreated"),
     ("StateEntry::RepositorySettings", "Event::RepositoryConfigured"),
     ("StateEntry::UnplannedFailover", "Event::FailoverPointRecorded"),
@@ -39,6 +40,7 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::PathFailures", "Event::NetworkPathsReported"),
     ("StateEntry::HostAddresses", "Event::HostAddressesReported"),
     ("StateEntry::DhcpOptions", "Event::DhcpOptionsChanged"),
+    ("StateEntry::ExternalEventId", "Event::ExternalEventRecorded"),
     ("StateEntry::ExtendedRules", "Event::ExtendedRulesDefined"),
     ("StateEntry::AddressSet", "Event::AddressSetDefined"),
     ("StateEntry::CopyStatus", "Event::RepositoryConfigured"),
@@ -50,6 +52,7 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::OverlayOptions", "Event::OverlayOptionsChanged"),
     ("StateEntry::ProfileOptions", "Event::ProfileOptionsChanged"),
     ("StateEntry::FurtherAddresses", "Event::FurtherAddressesChanged"),
+    ("StateEntry::VmImport", "Event::VmImportChanged"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

@@ -14,6 +14,7 @@ mod recovery;
 mod resize;
 mod rules;
 mod site;
+mod snapshot_disks;
 
 use std::collections::BTreeMap;
 
@@ -35,6 +36,14 @@ fn no_disk_and_no_job_is_lost_whenever_hosts_stop_and_wake() {
         println!("{name}: {}", seen[name]);
         assert!(seen[name] as u64 > seeds / 2, "{name} is too rare");
     }
+}
+
+#[test]
+fn overwrites_in_place_and_overlays_on_snapshots_lose_nothing() {
+    let seeds = std::env::var("QUORATE_SEEDS").map_or(5, |seeds| seeds.parse().expect("a number"));
+    let run = |seed| moves::run_with_disk_operations(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    let overwrites = (0..seeds).flat_map(run).filter(|name| *name == "DiskOverwriteBegan").count();
+    assert!(overwrites as u64 > seeds, "overwrites are too rare");
 }
 
 #[test]

@@ -3,10 +3,12 @@
 use statemachine::command::{Actor, CloneSource, Command, StorageCommand};
 use statemachine::ids::{DataCenterId, HostId, VmId};
 use statemachine::state::ExitReason;
-use statemachine::storage::{Description, MIB, Outcome};
+use statemachine::storage::{Description, JobKind, MIB, Outcome, OverwriteMode};
 
 use super::Checked;
+use super::oracle::disk_of;
 use super::site::{NAS, SAN, Site, add_domain};
+use super::snapshot_disks::from_snapshot;
 use crate::cluster::Cluster;
 
 const MOVES: u64 = 2500;
@@ -32,13 +34,28 @@ impl Rng {
 
 /// Runs the simulation for `seed`, and returns the names of its events.
 pub fn run(seed: u64) -> Checked<Vec<&'static str>> {
+    run_moves(seed, one_move)
+}
+
+/// Like [`run`], with the operations of [`disk_operation`] too.
+pub fn run_with_disk_operations(seed: u64) -> Checked<Vec<&'static str>> {
+    run_moves(seed, |site, rng, number| match rng.below(16) {
+        0 => site.user(disk_operation(site, rng, number)?).ok().map(drop),
+        _ => one_move(site, rng, number),
+    })
+}
+
+fn run_moves(seed: u64, step: fn(&mut Site, &mut Rng, u64) -> Option<()>) -> Checked<Vec<&'static str>> {
     let (mut site, mut rng) = (Site::new(), Rng(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof()));
     for number in 0..MOVES {
-        if one_move(&mut site, &mut rng, number).is_some() {
+        if step(&mut site, &mut rng, number).is_some() {
             site.check().map_err(|why| format!("move {number}: {why}"))?;
         }
     }
     site.stopped.clone().into_iter().for_each(|host| wake(&mut site, host));
+    for (job, _) in site.state().jobs.iter().filter(|(_, job)| job.kind == JobKind::Overwrite) {
+        site.user(StorageCommand::JobCancel { job: *job })?;
+    }
     site.settle()?;
     import_elsewhere(&site)?;
     let state = site.state();
@@ -48,6 +65,9 @@ pub fn run(seed: u64) -> Checked<Vec<&'static str>> {
     }
     for (template, _) in state.templates.iter() {
         site.user(StorageCommand::TemplateRemove { template: *template })?;
+    }
+    for (disk, _) in site.state().disks.iter() {
+        site.user(StorageCommand::DiskRemove { disk: *disk })?;
     }
     site.settle()?;
     match site.state().volumes.is_empty() && site.medium.is_empty() {
@@ -111,6 +131,29 @@ fn order(site: &Site, rng: &mut Rng, number: u64) -> Option<Command> {
         22 => JobCancel { job: rng.key(state.jobs.iter())? },
         23 if state.vms.len() > 2 => return Some(Command::VmDelete { vm }),
         _ => return None,
+    };
+    Some(command.into())
+}
+
+/// Overwrites in place, partial snapshots, and overlays on snapshots with guests of their own.
+fn disk_operation(site: &Site, rng: &mut Rng, number: u64) -> Option<Command> {
+    use StorageCommand::*;
+    let (state, name) = (site.state(), format!("n{number}"));
+    let (vm, disk) = (rng.key(state.vms.iter())?, rng.key(state.disks.iter())?);
+    let overwrite = rng.key(state.jobs.iter().filter(|(_, job)| job.kind == JobKind::Overwrite));
+    let kept = rng.key(state.snapshots.iter());
+    let kept_disk = kept.and_then(|key| Some(disk_of(&state.snapshots.get(&key)?.spec)));
+    let command = match rng.below(12) {
+        0..2 => DiskOverwriteWith { disk, mode: OverwriteMode::InPlace },
+        2..4 => DiskOverwriteCommit { job: overwrite? },
+        4..6 => JobCancel { job: overwrite? },
+        6 => SnapshotCreatePartial { vm, name: Some(name), note: String::new(), memory: false, disks: [].into() },
+        7 => SnapshotRemoveDisk { vm: kept?.0, snapshot: kept?.1, disk: kept_disk? },
+        8..10 if state.disks.len() < 8 => return Some(from_snapshot(&name, kept?, kept_disk?, None)),
+        10 if state.disks.get(&disk)?.top.is_some() => {
+            return Some(Cluster::define_on_disk(&name, &disk.path(), false));
+        }
+        _ => DiskRemoveWithSnapshots { disk },
     };
     Some(command.into())
 }

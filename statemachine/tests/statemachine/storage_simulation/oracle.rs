@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use statemachine::command::{CloneSource, Command, StorageCommand};
+use statemachine::command::{CloneSource, Command, DiskOrigin, StorageCommand};
 use statemachine::state::VmSpec;
 use statemachine::storage::{DiskId, JobId, SnapshotId, disks_of};
 use statemachine::{Event, State, invariants};
@@ -34,6 +34,9 @@ impl Oracle {
 
     fn original(&self, state: &State, command: &Command) -> Option<(Option<DiskId>, Vec<Content>)> {
         let Command::Storage(command) = command else { return None };
+        if let StorageCommand::DiskCreate { from: DiskOrigin::Snapshot { snapshot, .. }, .. } = **command {
+            return Some((None, vec![self.snapshots[&snapshot].clone()]));
+        }
         let (StorageCommand::VmClone { from, .. } | StorageCommand::TemplateCreate { from, .. }) = **command else {
             return None;
         };
@@ -60,6 +63,8 @@ impl Oracle {
             Event::SnapshotDefined(e) => {
                 self.snapshots.entry(e.snapshot).or_insert_with(|| self.disks[&disk_of(&e.definition.spec)].clone());
             }
+            Event::SnapshotRestored(e)
+                if state.snapshots.get(&(e.vm, e.snapshot)).is_some_and(|it| it.volumes.is_empty()) => {}
             Event::SnapshotRestored(e) => {
                 let disk = disk_of(&state.vms.get(&e.vm).expect("just restored").spec);
                 self.disks.insert(disk, self.snapshots[&e.snapshot].clone());

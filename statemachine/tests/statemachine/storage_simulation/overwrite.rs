@@ -1,7 +1,7 @@
 //! Rules for overwriting a disk on LUNs.
 
-use statemachine::command::{DiskOrigin, NewDisk, StorageCommand};
-use statemachine::storage::{Allocation, DiskId, GIB, JobId, Outcome, Task};
+use statemachine::command::{Command, DiskOrigin, NewDisk, StorageCommand, StorageReport};
+use statemachine::storage::{Allocation, DiskId, GIB, ImageFormat, JobId, Outcome, OverwriteMode, Progress, Task};
 
 use super::site::{SAN, Site};
 use crate::cluster::Cluster;
@@ -58,4 +58,78 @@ fn an_overwrite_needs_space_for_both_copies_from_the_start() {
     let disk = preallocated(&mut site, "data", 40);
     let why = site.user(StorageCommand::DiskOverwrite { disk }).unwrap_err();
     assert!(why.contains("this needs 80"), "{why}");
+}
+
+fn begin(site: &mut Site, disk: DiskId, mode: OverwriteMode) -> Result<JobId, String> {
+    site.user(StorageCommand::DiskOverwriteWith { disk, mode }).map(|seq| JobId(seq.0))
+}
+
+#[test]
+fn an_overwrite_in_place_allocates_nothing_and_ends_with_its_commit() {
+    let mut site = Site::new();
+    let disk = preallocated(&mut site, "data", 80);
+    site.ok(Cluster::define_on_disk("app", "disk:data", false));
+    let (before, events) = (site.state(), site.events.len());
+    let job = begin(&mut site, disk, OverwriteMode::InPlace).unwrap();
+    assert_eq!(site.events[events..], ["JobOrdered", "DiskOverwriteBegan", "VmGenerationChanged"]);
+    run_step(&mut site, job);
+    site.user(StorageCommand::DiskOverwriteCommit { job }).unwrap();
+    let after = site.state();
+    assert!(after.jobs.is_empty() && after.volumes == before.volumes && !site.oracle.disks[&disk].is_empty());
+    site.check().unwrap();
+    site.ok(StorageCommand::DiskOverwriteCommit { job });
+}
+
+#[test]
+fn a_canceled_overwrite_locks_its_disk_until_the_write_of_a_fenced_host_has_ended() {
+    for returns in [true, false] {
+        let mut site = Site::new();
+        let (host, vm, disk) = (site.cluster.host(2), site.cluster.vm("db"), site.state().find_disk("db").unwrap());
+        let job = begin(&mut site, disk, OverwriteMode::InPlace).unwrap();
+        let token = site.take(host, job).unwrap();
+        site.leader_task(Command::HostLost { host });
+        site.user(Command::HostConfirmOff { host }).unwrap();
+        for _ in 0..2 {
+            site.user(StorageCommand::JobCancel { job }).unwrap();
+        }
+        assert!(site.user(StorageCommand::DiskOverwriteCommit { job }).is_err());
+        assert!(begin(&mut site, disk, OverwriteMode::InPlace).unwrap_err().contains("in progress"));
+        assert_eq!(site.take(site.cluster.host(1), job), None);
+        site.user(Command::VmStart { vm, host: None }).unwrap();
+        site.tick();
+        assert_eq!(site.state().vms.get(&vm).unwrap().permit, None);
+
+        if returns {
+            site.work(token, false);
+            site.work(token, false);
+        } else {
+            site.workers.clear();
+            site.user(Command::HostMaintenance { host }).unwrap();
+            site.tick();
+            site.user(Command::HostRemove { host }).unwrap();
+        }
+        assert!(site.state().ended_jobs.get(&job).unwrap().failure.is_some());
+        site.settle().unwrap();
+        assert!(site.state().vms.get(&vm).unwrap().permit.is_some());
+    }
+}
+
+#[test]
+fn an_image_is_converted_from_the_staged_volume_up_to_its_highest_write() {
+    let mut site = Site::new();
+    let (host, disk) = (site.cluster.host(1), site.state().find_disk("db").unwrap());
+    let job = begin(&mut site, disk, OverwriteMode::Image { format: ImageFormat::Qcow2, bytes: None }).unwrap();
+    run_step(&mut site, job);
+    assert!(site.user(StorageCommand::DiskOverwriteCommit { job }).unwrap_err().contains("no image was written"));
+    let token = site.take(host, job).unwrap();
+    let staged = site.state().attempts.get(&token).unwrap().written().next().unwrap();
+    let progress = Progress { done_bytes: 4096, total_bytes: 0 };
+    site.report(host, StorageReport::Progress { token, progress }).unwrap();
+    site.end(token, Outcome::Interrupted);
+    site.user(StorageCommand::DiskOverwriteCommit { job }).unwrap();
+    site.tick();
+    let token = site.take(host, job).unwrap();
+    let state = site.state();
+    let [Task::Convert { from, image, .. }] = &state.attempts.get(&token).unwrap().tasks[..] else { panic!() };
+    assert_eq!((*from, image.bytes, state.jobs.len()), (staged, 4096, 1));
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use statemachine::command::{Actor, Command, DiskOrigin, NewDisk, StorageCommand, StorageReport};
 use statemachine::fold::Decision;
-use statemachine::ids::{DataCenterId, HostId, Seq, VmId};
+use statemachine::ids::{DataCenterId, DiskId, HostId, Seq, VmId};
 use statemachine::state::{GuestStatus, Permit};
 use statemachine::storage::{BlockLayout, DomainId, DomainPlace, JobId, Lun, MIB, Outcome, Task, background_tasks};
 use statemachine::{State, planner};
@@ -69,6 +69,10 @@ pub fn new_disk(name: &str, domain: DomainId, bytes: u64) -> StorageCommand {
         ..NewDisk::default()
     };
     StorageCommand::DiskCreate { disk, from: DiskOrigin::Blank }
+}
+
+fn disk_in_place(state: &State, token: Seq) -> Option<DiskId> {
+    state.disk_written_in_place(state.current_attempt(token)?.1)
 }
 
 impl Site {
@@ -176,6 +180,14 @@ impl Site {
             (Some(Task::Weigh(_)), _) if guest_is_fast => Outcome::TooLarge,
             (Some(Task::Hold { .. }), Some(guest)) => return drop(guest.opened.take()),
             (Some(Task::Hold { .. }), None) => Outcome::Interrupted,
+            (Some(Task::Receive(volume)), _) if let Some(disk) = disk_in_place(&worker.knows, token) => {
+                let (state, blocks) = (&self.cluster.fold.state, [((token.0 % 6) as u8, token.0)].into());
+                if state.job_of_disk(disk).map(|(job, _)| job) != state.attempts.get(&token).map(|it| it.job) {
+                    self.fault = Err(format!("attempt {token} writes to a disk that its job does not lock"));
+                }
+                self.medium.write(&worker.knows, volume, &blocks);
+                return self.oracle.wrote(disk, &blocks);
+            }
             (Some(task), _) if self.medium.work(&worker.knows, &task).is_some() => return,
             (Some(task), _) => Outcome::Failed(format!("a volume is missing for {task:?}")),
         };
@@ -186,7 +198,9 @@ impl Site {
         let worker = self.workers.remove(&token).expect("at work");
         let before = self.state();
         self.report(worker.host, StorageReport::Ended { token, outcome }).expect("a final report is always accepted");
-        if before.attempts.get(&token).is_some_and(|it| it.fenced) && before.jobs != self.state().jobs {
+        let is_draining = |job| before.jobs.get(job).is_some_and(|job| job.is_draining());
+        let is_stale = before.attempts.get(&token).is_some_and(|it| it.fenced && !is_draining(&it.job));
+        if is_stale && before.jobs != self.state().jobs {
             self.fault = Err(format!("the report of attempt {token}, which is fenced, has changed a job"));
         }
         let (state, Some((vm, permit))) = (self.state(), worker.guest) else { return };

@@ -192,6 +192,7 @@ pub fn events(vm: VmId) -> Vec<Event> {
         ClaimsChecked { repository: name(), check: ClaimCheck::default() }.into(),
         VmFailedOver { vm, repository: name(), kind: FailoverKind::Planned, point: Some(point) }.into(),
         DiskRecreated { disk: DiskId(vm.0) }.into(),
+        statemachine::event::DiskOverwriteBegan { disk: DiskId(vm.0) }.into(),
         RepositoryConfigured { name: name(), settings: copying_from("local") }.into(),
         BackupTaskOptionSet { task, option: BackupTaskOption::VerifyBackup { backup: stored(1).id } }.into(),
         BackupAnnotated { repository: name(), backup: stored(1).id, note: Some(name()), protected: Some(true) }.into(),

@@ -15,6 +15,8 @@ pub mod storage;
 #[allow(dead_code, reason = "samples for the golden files")]
 pub mod topology;
 pub mod users;
+#[allow(dead_code, reason = "samples for the golden files")]
+pub mod vm_imports;
 
 use pnet_base::MacAddr;
 use proptest::prelude::*;
@@ -258,6 +260,7 @@ impl World {
             73..=77 => fencing_step(state, step, any_host),
             78..=81 => placement::step(state, step, vm, any_host, report),
             82..=87 => users::step(state, step, vm, leader),
+            vm_imports::FIRST_ACTION.. => vm_imports::resolve(state, step, leader),
             host_devices::FIRST_ACTION.. => host_devices::resolve(state, step, vm, report),
             17 if b.is_multiple_of(3) => webhook_step(state, step, leader),
             17 => (Actor::Duty(leader), leader, Command::HostSuspect { host: any_host }),
@@ -298,7 +301,8 @@ impl World {
             28 if b % 4 == 2 => {
                 let first_boot =
                     Some(statemachine::state::FirstBoot { host_name: "once".to_owned(), ..Default::default() });
-                let initialization = Box::new(statemachine::state::RunInitialization { first_boot, unattend: None });
+                let initialization =
+                    Box::new(statemachine::state::RunInitialization { first_boot, ..Default::default() });
                 let (settings, objections) = Default::default();
                 (root, leader, Command::VmRunOnceInitialize { vm, host: None, settings, initialization, objections })
             }

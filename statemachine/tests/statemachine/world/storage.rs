@@ -179,5 +179,9 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
         C::DomainGrow { domain, extents: Vec::new() },
         C::DiskOverwrite { disk },
         C::DiskOverwriteCommit { job: JobId(1) },
+        C::DiskOverwriteWith { disk, mode: statemachine::storage::OverwriteMode::InPlace },
+        C::SnapshotCreatePartial { vm, name: None, note: name(), memory: false, disks: [disk].into() },
+        C::SnapshotRemoveDisk { vm, snapshot, disk },
+        C::DiskRemoveWithSnapshots { disk },
     ]
 }

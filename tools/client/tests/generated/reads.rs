@@ -53,6 +53,8 @@
     ("/v1/site/address", round_trip::<Item<Option<ApiAddressView>>>),
     ("/v1/site/certificate", round_trip::<Item<Option<SiteCertificateView>>>),
     ("/v1/status", round_trip::<Status>),
+    ("/v1/site-import-runs", round_trip::<List<SiteImportRunView>>),
+    ("/v1/vm-imports", round_trip::<List<VmImportView>>),
     ("/v1/state/digest", round_trip::<StateDigest>),
     ("/v1/storage", round_trip::<List<DomainView>>),
     ("/v1/tasks", round_trip::<List<TaskView>>),

@@ -204,6 +204,12 @@ pub async fn restore_with(
     let mut warnings = remove_excluded_disks(&mut vm.spec);
     warnings.extend(remove_missing_disks(&fold.state, &mut vm.spec, is_copy));
     warnings.extend(about_backup);
+    if vm.spec.has_secrets() {
+        vm.spec.remove_secrets();
+        let why = "backups have no first-boot passwords or product keys; if the guest has not applied them yet, set \
+                   them again with `quorate vm set`, or `$AdminPassword$` in its unattend file is a blank password";
+        warnings.push(why.to_owned());
+    }
     if !is_copy {
         warnings.extend(keep_instance_id(&fold.state, &mut vm.spec, &info.label.vm_id));
     }

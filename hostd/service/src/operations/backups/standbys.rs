@@ -84,8 +84,7 @@ pub async fn enable(writer: &Writer, body: StandbyAdd) -> Result<WriteResponse, 
     let (change, mut claims) = prepare(writer, &body).await?;
     let fold = writer.host.member.read_linearizable().await?;
     let state = &fold.state;
-    let is_in_all =
-        |id: &VmId| state.may_run_here(*id) && !state.pool_members.contains(id) && !state.is_drill_guest(*id);
+    let is_in_all = |id: &VmId| state.needs_backups(*id) && !state.pool_members.contains(id);
     let known: Vec<_> = state.vms.iter().map(|(id, vm)| (*id, vm.name.clone(), is_in_all(id))).collect();
     let vms = select(&body.selection, &known, "is in this site; see `quorate vm list`")?;
     let vms = vms.into_iter().map(|vm| (vm, claims.remove(&vm).unwrap_or_default())).collect();

@@ -61,6 +61,7 @@ fn order_backup(
         let why = reasons::backup_in_progress(&repository, &task);
         return Err(wrong_state(&known, why));
     }
+    crate::decide::vm_import::check_not_held(&draft.state, vm)?;
     let work = BackupWork::Backup { vm, vm_name: known.name.clone(), schedule: schedule.cloned() };
     order(draft, repository, work, BackupPhase::Waiting)
 }

@@ -56,6 +56,24 @@ operation! {
     disks_annotations_set(path disk: &str, json body: &AnnotationsPatch) -> WriteResponse;
 }
 operation! {
+    /// The block checksum of a disk, as `ovirt-img` and ovirt-imageio compute it. Unallocated blocks are not read.
+    DisksChecksumOfBlocksOperation: GET "/v1/disks/{disk}/checksum";
+    disks_checksum_of_blocks(path disk: &str) -> BlockChecksum;
+    /// Read the disk as of this snapshot of its VM. Required while the guest runs.
+    snapshot: &str,
+    /// `blake2b` (the default), `sha1` or `sha256`.
+    algorithm: &str,
+    /// A multiple of 4096 from 1 MiB to 16 MiB. Default: 4 MiB.
+    block_size: u64,
+    /// Only this many bytes from the start of the disk.
+    length: u64,
+}
+operation! {
+    /// The SHA-256 of ranges of a disk that no guest or job writes, read from the storage.
+    DisksChecksumsOfRangesOperation: POST "/v1/disks/{disk}/checksums";
+    disks_checksums_of_ranges(path disk: &str, json body: &RangeList) -> RangesChecksum;
+}
+operation! {
     /// Downloads the disk's content as a guest would read it, or one `Range` of it. The response is aborted if the
     /// disk's layers are merged meanwhile. Resume with `If-Match` to ensure that the content is unchanged.
     DisksContentDownloadOperation: GET "/v1/disks/{disk}/content";
@@ -103,10 +121,10 @@ operation! {
     disks_move(path disk: &str, json body: &DiskMove) -> WriteResponse;
 }
 operation! {
-    /// Begins to overwrite a disk that no guest uses. The response's `seq` is the job id. The job copies the disk, and
-    /// then accepts writes. Canceling it leaves the disk unchanged.
+    /// Begins to overwrite a disk that no guest uses. The response's `seq` is the job id. By default the job copies the
+    /// disk, and then accepts writes. Canceling it leaves the disk unchanged, unless it writes `in_place`.
     DisksOverwritesBeginOperation: POST "/v1/disks/{disk}/overwrites" idempotency_key;
-    disks_overwrites_begin(path disk: &str) -> WriteResponse;
+    disks_overwrites_begin(path disk: &str, json body: &OverwriteCreate) -> WriteResponse;
 }
 operation! {
     /// Writes one range of an overwrite.
@@ -116,10 +134,29 @@ operation! {
     zero: bool,
 }
 operation! {
+    /// Writes many ranges of an overwrite, as ascending frames that are aligned to 512 bytes. Gaps keep their content.
+    DisksOverwritesFramesWriteOperation: PUT "/v1/disks/{disk}/overwrites/{job}/frames";
+    disks_overwrites_frames_write(path disk: &str, path job: &str, bytes body: Vec<u8>) -> ();
+}
+operation! {
     /// Exposes a disk's volumes as files or devices on the receiving host for five minutes, for tools such as
     /// `qemu-img`.
     DisksPathsOperation: POST "/v1/disks/{disk}/paths";
     disks_paths(path disk: &str, json body: &EmptyBody) -> DiskPaths;
+}
+operation! {
+    /// Like `GET /v1/disks/{disk}/content`, as a qcow2 file without a backing file. `Range` is a range of that file.
+    DisksQcow2DownloadOperation: GET "/v1/disks/{disk}/qcow2";
+    disks_qcow2_download(path disk: &str) -> Download;
+    /// Read the disk as of this snapshot of its VM. Required while the guest runs.
+    snapshot: &str,
+}
+operation! {
+    /// The size and the ETag of the disk's qcow2 file.
+    DisksQcow2InfoOperation: GET "/v1/disks/{disk}/qcow2-info";
+    disks_qcow2_info(path disk: &str) -> Qcow2Info;
+    /// Read the disk as of this snapshot of its VM. Required while the guest runs.
+    snapshot: &str,
 }
 operation! {
     /// Enlarges a disk, even while its guest runs.
@@ -131,6 +168,12 @@ operation! {
     /// file.
     DisksUploadChecksumOperation: GET "/v1/disks/{disk}/upload-checksum";
     disks_upload_checksum(path disk: &str, query start: u64, query length: u64) -> UploadChecksum;
+}
+operation! {
+    /// Deletes a detached disk, and removes it from the snapshots that have it. These snapshots lose their memory. One
+    /// that has no other disk is deleted.
+    DisksWithSnapshotsRemoveOperation: DELETE "/v1/disks/{disk}/with-snapshots" idempotency_key;
+    disks_with_snapshots_remove(path disk: &str) -> WriteResponse;
 }
 operation! {
     /// Creates an empty ISO image, for an overwrite to fill.

@@ -24,6 +24,11 @@ operation! {
     follow: bool,
 }
 operation! {
+    /// Writes a message of another program to the event log.
+    ExternalEventsRecordOperation: POST "/v1/external-events" idempotency_key;
+    external_events_record(json body: &ExternalEventBody) -> WriteResponse;
+}
+operation! {
     /// The raw log, exactly as its hash chain covers it: one `statemachine::codec` record per batch. Empty at the end.
     LogOperation: GET "/v1/log";
     log() -> Download;

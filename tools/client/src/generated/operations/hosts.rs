@@ -147,6 +147,16 @@ operation! {
     hosts_fence_devices_remove(path host: &str, path device: &str) -> WriteResponse;
 }
 operation! {
+    /// Changes the options or the order of a fence device, and keeps its secrets.
+    HostsFenceDevicesChangeOperation: PATCH "/v1/hosts/{host}/fence-devices/{device}" idempotency_key;
+    hosts_fence_devices_change(path host: &str, path device: &str, json body: &FenceDevicePatch) -> WriteResponse;
+}
+operation! {
+    /// A host's current link states, memory caches and five-minute load.
+    HostsKernelStatusOperation: GET "/v1/hosts/{host}/kernel-status";
+    hosts_kernel_status(path host: &str) -> KernelStatus;
+}
+operation! {
     /// Changes a host's log level temporarily.
     HostsLogLevelOperation: POST "/v1/hosts/{host}/log-level";
     hosts_log_level(path host: &str, json body: &LogLevel) -> EmptyResponse;

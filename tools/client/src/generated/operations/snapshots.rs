@@ -3,6 +3,17 @@
 use crate::macros::*;
 
 operation! {
+    /// The definition and the disks that each snapshot of a VM has recorded, oldest first.
+    VmsSnapshotDetailsListOperation: GET "/v1/vms/{vm}/snapshot-details";
+    vms_snapshot_details_list(path vm: &str) -> List<SnapshotDetails>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
     /// Removes the snapshot schedule. Existing snapshots are kept.
     VmsSnapshotScheduleRemoveOperation: DELETE "/v1/vms/{vm}/snapshot-schedule" idempotency_key;
     vms_snapshot_schedule_remove(path vm: &str) -> WriteResponse;
@@ -24,7 +35,7 @@ operation! {
     at: &str,
 }
 operation! {
-    /// Takes a snapshot of all of a VM's own disks at one point in time. The response's `seq` is the job id.
+    /// Takes a snapshot of a VM's own disks at one point in time. The response's `seq` is the job id.
     VmsSnapshotsCreateOperation: POST "/v1/vms/{vm}/snapshots" idempotency_key;
     vms_snapshots_create(path vm: &str, json body: &SnapshotCreate) -> WriteResponse;
 }
@@ -32,6 +43,11 @@ operation! {
     /// Deletes a snapshot and merges its layers, even while the guest runs.
     VmsSnapshotsRemoveOperation: DELETE "/v1/vms/{vm}/snapshots/{snapshot}" idempotency_key;
     vms_snapshots_remove(path vm: &str, path snapshot: &str) -> WriteResponse;
+}
+operation! {
+    /// Removes one disk's content from a snapshot, along with the snapshot's memory, and merges its layer.
+    VmsSnapshotsDisksRemoveOperation: DELETE "/v1/vms/{vm}/snapshots/{snapshot}/disks/{disk}" idempotency_key;
+    vms_snapshots_disks_remove(path vm: &str, path snapshot: &str, path disk: &str) -> WriteResponse;
 }
 operation! {
     /// Restores a stopped VM to a snapshot. All snapshots are kept.

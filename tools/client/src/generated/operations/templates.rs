@@ -40,6 +40,11 @@ operation! {
     pools_take(path pool: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
+    /// Adds an existing VM to a pool, which grows if it is full.
+    PoolsVmsAddOperation: POST "/v1/pools/{pool}/vms" idempotency_key;
+    pools_vms_add(path pool: &str, json body: &PoolVmBody) -> WriteResponse;
+}
+operation! {
     /// All versions of the templates that the caller may see.
     TemplatesListOperation: GET "/v1/templates";
     templates_list() -> List<TemplateView>;

@@ -9,6 +9,14 @@ enumeration! {
     Sparse = "sparse",
 }
 object! {
+    /// The checksum of ovirt-imageio: the digest of the digests of all blocks.
+    BlockChecksum;
+    algorithm: required String,
+    block_size: required u64,
+    /// In hexadecimal.
+    checksum: required String,
+}
+object! {
     DiskAdopt new();
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
@@ -32,7 +40,11 @@ object! {
     /// The id of the new object, which only a site admin may choose. Default: a new one.
     id: optional_nullable String,
     name: optional String,
+    /// Create a thin overlay on the snapshot instead of a copy, if both are on one shared domain.
+    overlay: optional bool,
     shareable: optional bool,
+    /// Copy the content that `copy_of` has in this snapshot of its VM.
+    snapshot: optional_nullable String,
     /// Default: the shared domain with the most free space, or else the local domain of the receiving host, which is
     /// created if needed.
     storage: optional_nullable String,
@@ -67,6 +79,11 @@ object! {
     /// The paths of a disk's volumes on the responding host, top of the chain first.
     DiskPaths;
     paths: required Vec<String>,
+}
+object! {
+    DiskRange new(start: u64, length: u64);
+    start: required u64,
+    length: required u64,
 }
 object! {
     DiskResize new(bytes: u64);
@@ -123,6 +140,34 @@ object! {
     allocation: required Allocation,
     /// Only for block domains.
     allocated_bytes: nullable u64,
+}
+object! {
+    OverwriteCreate new();
+    /// The largest size of that file. Default: enough for a fully allocated qcow2 image.
+    bytes: optional_nullable u64,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// The writes form an image file of this format, which the commit converts. It must have no backing file.
+    format: optional_nullable ImageFormat,
+    /// Write to the disk itself. Nothing is copied, and canceling the job keeps what was written.
+    in_place: optional bool,
+}
+object! {
+    Qcow2Info;
+    /// The size of the file.
+    bytes: required u64,
+    /// For `If-Match` of the requests that fetch it.
+    etag: required String,
+}
+object! {
+    RangeList new(ranges: Vec<DiskRange>);
+    /// At most 4096, in ascending order and without overlaps.
+    ranges: required Vec<DiskRange>,
+}
+object! {
+    RangesChecksum;
+    /// Of the concatenated content of the ranges, in hexadecimal.
+    sha256: required String,
 }
 object! {
     UploadChecksum;

@@ -621,6 +621,11 @@ object! {
     disk: required DiskId,
     definition: required StoredDisk,
 }
+object! {
+    /// A job may write to the disk's top from now on, so the content counts as changed however the job ends.
+    DiskOverwriteBeganEvent;
+    disk: required DiskId,
+}
 enumeration! {
     /// The object with which a disk is deleted.
     DiskOwner: External;
@@ -977,6 +982,7 @@ enumeration! {
     HostCapabilitiesReported(Box<HostCapabilitiesReportedEvent>) = "HostCapabilitiesReported",
     GuestAccessRequested(Box<GuestAccessRequestedEvent>) = "GuestAccessRequested",
     DiskRecreated(Box<DiskRecreatedEvent>) = "DiskRecreated",
+    DiskOverwriteBegan(Box<DiskOverwriteBeganEvent>) = "DiskOverwriteBegan",
     RepositoryConfigured(Box<RepositoryConfiguredEvent>) = "RepositoryConfigured",
     BackupTaskOptionSet(Box<BackupTaskOptionSetEvent>) = "BackupTaskOptionSet",
     BackupAnnotated(Box<BackupAnnotatedEvent>) = "BackupAnnotated",
@@ -1002,6 +1008,11 @@ enumeration! {
     ProfileOptionsChanged(Box<ProfileOptionsChangedEvent>) = "ProfileOptionsChanged",
     FurtherAddressesChanged(Box<FurtherAddressesChangedEvent>) = "FurtherAddressesChanged",
     NicNetworkChanged(Box<NicNetworkChangedEvent>) = "NicNetworkChanged",
+    ExternalEventRecorded(Box<ExternalEventRecordedEvent>) = "ExternalEventRecorded",
+    VmImportChanged(Box<VmImportChangedEvent>) = "VmImportChanged",
+    VmImportProgressed(Box<VmImportProgressedEvent>) = "VmImportProgressed",
+    VmImportRemoved(Box<VmImportRemovedEvent>) = "VmImportRemoved",
+    SiteImportRunRequested(Box<SiteImportRunRequestedEvent>) = "SiteImportRunRequested",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -1021,6 +1032,20 @@ object! {
     lun: required u32,
     first: required u32,
     count: required u32,
+}
+object! {
+    /// Another program has written a message to the log. `origin` is the name that it gave.
+    ExternalEventRecordedEvent;
+    origin: required String,
+    severity: required EventSeverity,
+    message: required String,
+    cluster: optional_nullable ClusterId,
+    custom_id: optional_nullable i32,
+    data_center: optional_nullable DataCenterId,
+    domain: optional_nullable DomainId,
+    host: optional_nullable HostId,
+    template: optional_nullable TemplateId,
+    vm: optional_nullable VmId,
 }
 enumeration! {
     FailoverKind: External;
@@ -1092,6 +1117,18 @@ object! {
     /// case.
     FencingSwitchedEvent;
     armed: required bool,
+}
+object! {
+    /// The fields of a spec that complete its cloud-init settings and its unattend file.
+    FirstBootExtras secret(password, product_key, domain_password);
+    dns_search: required Vec<String>,
+    sysprep: required Sysprep,
+    /// `******` if set, and otherwise empty.
+    password: required String,
+    /// `******` if set, and otherwise empty.
+    product_key: required String,
+    /// `******` if set, and otherwise empty.
+    domain_password: required String,
 }
 object! {
     /// The floating IP address now leads to this NIC.
@@ -1562,8 +1599,11 @@ enumeration! {
     Mirror(JobStepMirror) = "mirror",
     /// Copy the backup volume `base` from its repository. Retried until it succeeds or is canceled. Level 12.
     Fetch(JobStepFetch) = "fetch",
-    /// A client writes to `staged`, a raw copy of the disk, until it commits the job. Level 12.
+    /// A client writes to `staged` until it commits the job: a raw copy of the disk, or from level 13 an image file or
+    /// the disk's top. Level 12.
     Overwrite(JobStepOverwrite) = "overwrite",
+    /// The job was canceled during a write to the disk's top, and ends with that write. Level 13.
+    Drain = "drain",
 }
 object! {
     JobStepDelete;
@@ -1603,7 +1643,8 @@ object! {
     domain: required DomainId,
 }
 object! {
-    /// A client writes to `staged`, a raw copy of the disk, until it commits the job. Level 12.
+    /// A client writes to `staged` until it commits the job: a raw copy of the disk, or from level 13 an image file or
+    /// the disk's top. Level 12.
     JobStepOverwrite;
     disk: required DiskId,
     staged: required VolumeId,
@@ -2245,6 +2286,13 @@ object! {
     site: required SiteId,
 }
 object! {
+    /// A host runs a step of `quorate import` for the actor, as the user `source_user` of the source.
+    SiteImportRunRequestedEvent;
+    source: required String,
+    source_user: required String,
+    step: required String,
+}
+object! {
     /// The site was created. This is the first event of its log.
     SiteInitialisedEvent;
     site: required SiteId,
@@ -2326,6 +2374,13 @@ object! {
     SpmReleasedEvent;
     data_center: required DataCenterId,
     host: required HostId,
+}
+object! {
+    /// The image file that a client writes to replace the content of a disk.
+    StagedImage;
+    image: required UploadedImage,
+    /// The volume with the file. Absent until the commit, which also sets the size of `image`.
+    volume: optional_nullable VolumeId,
 }
 object! {
     /// A job attempt or a metadata write with a stale fencing token was rejected.
@@ -2721,6 +2776,42 @@ object! {
     bookings: required Vec<DeviceBooking>,
 }
 object! {
+    /// The import record of a VM was created, or has another phase or name.
+    VmImportChangedEvent;
+    vm: required VmId,
+    record: required VmImportRecord,
+}
+object! {
+    /// The importer has updated its record within a phase. `progress` is always empty in the API.
+    VmImportProgressedEvent;
+    vm: required VmId,
+    revision: required u64,
+    progress: required String,
+    summary: required String,
+}
+object! {
+    /// The import record of a VM.
+    VmImportRecord;
+    /// The name while the VM does not exist.
+    name: required String,
+    /// The URL of the source.
+    source: required String,
+    phase: required VmImportPhase,
+    /// 1 for a new record. Each change adds 1.
+    revision: required u64,
+    /// The importer's own data. Events and `/v1/state` omit it.
+    progress: required String,
+    summary: required String,
+    changed_ms: required u64,
+}
+object! {
+    /// The import record of a VM was deleted in the phase `phase`.
+    VmImportRemovedEvent;
+    vm: required VmId,
+    name: required String,
+    phase: required VmImportPhase,
+}
+object! {
     /// The link of a NIC of the running or suspended guest was set up or down.
     VmLinkChangedEvent;
     vm: required VmId,
@@ -2858,6 +2949,7 @@ object! {
     vm: required VmId,
     names_nics: required bool,
     unattend: required String,
+    extras: required FirstBootExtras,
     first_boot: optional_nullable FirstBootBody,
 }
 object! {
@@ -2911,6 +3003,8 @@ enumeration! {
     Backup(BackupSource) = "backup",
     /// Level 12.
     Changes(BackupChanges) = "changes",
+    /// The image file of an overwrite. Level 13.
+    Staged(StagedImage) = "staged",
 }
 object! {
     /// The number of voters was set. It applies once the site has that many hosts.

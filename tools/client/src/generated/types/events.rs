@@ -31,6 +31,33 @@ object! {
 }
 /// The entries of a state, in the log's own encoding, base64. Secrets are left out, as in the stream.
 pub type Entries = Vec<String>;
+enumeration! {
+    /// The severity of an external event.
+    EventSeverity: External;
+    Normal = "normal",
+    Warning = "warning",
+    Error = "error",
+    Alert = "alert",
+}
+object! {
+    /// A message of another program for the event log. The objects that it is about are given by name or id.
+    ExternalEventBody new(origin: String, message: String);
+    /// The name of the program, of at most 64 bytes.
+    origin: required String,
+    /// One line of at most 4096 bytes.
+    message: required String,
+    cluster: optional_nullable String,
+    /// Rejects the event if one of the last 4096 events with such an id had the same origin and id.
+    custom_id: optional_nullable i32,
+    data_center: optional_nullable String,
+    domain: optional_nullable String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    host: optional_nullable String,
+    severity: optional EventSeverity,
+    template: optional_nullable String,
+    vm: optional_nullable String,
+}
 object! {
     HostRow;
     id: required u64,

@@ -231,6 +231,15 @@ object! {
     secrets: optional BTreeMap<String, String>,
 }
 object! {
+    /// `PATCH /v1/hosts/{host}/fence-devices/{device}`. Omitted fields and the secrets are unchanged.
+    FenceDevicePatch new();
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// Replaces all options. They cannot include a credential, or another address or port of the device.
+    options: optional_nullable BTreeMap<String, String>,
+    order: optional_nullable u32,
+}
+object! {
     /// `POST /v1/hosts/{host}/fence-devices/test`: the host's power state according to one device.
     FenceDeviceTestResult;
     device: required String,
@@ -647,11 +656,32 @@ object! {
     onlink: optional bool,
     route_metrics: optional Vec<RouteMetric>,
 }
+object! {
+    /// A value that the kernel does not report is null.
+    KernelStatus;
+    /// The model name of the first CPU.
+    cpu_name: optional_nullable String,
+    /// NICs, bonds, VLANs and bridges by name.
+    links: optional BTreeMap<String, LinkStatus>,
+    load_5min: optional_nullable f64,
+    memory_buffers_bytes: optional_nullable u64,
+    /// The page cache.
+    memory_cached_bytes: optional_nullable u64,
+    /// Shared memory and tmpfs.
+    memory_shared_bytes: optional_nullable u64,
+    swap_cached_bytes: optional_nullable u64,
+}
 enumeration! {
     /// How often the switch is to send LACP packets: every 30 seconds, or every second.
     LacpRate: External;
     Slow = "slow",
     Fast = "fast",
+}
+object! {
+    LinkStatus;
+    /// Whether the interface is enabled and has a carrier.
+    is_up: optional bool,
+    mtu: optional_nullable u32,
 }
 object! {
     LldpNeighbor;

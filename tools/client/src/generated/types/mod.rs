@@ -24,6 +24,8 @@ mod session;
 pub use session::*;
 mod site;
 pub use site::*;
+mod site_imports;
+pub use site_imports::*;
 mod snapshots;
 pub use snapshots::*;
 mod state;

@@ -4,12 +4,32 @@ use crate::macros::*;
 
 object! {
     SnapshotCreate new();
+    /// Names or ids of the only hard disks to include. Default: all. A restore keeps the content of the others.
+    disks: optional_nullable Vec<String>,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
     /// Include the guest's memory. The guest is paused while it is saved.
     memory: optional bool,
     name: optional_nullable String,
     note: optional String,
+}
+object! {
+    /// What a snapshot has recorded.
+    SnapshotDetails;
+    id: required SnapshotId,
+    /// The definition of the VM, without its cloud-init settings and unattend file.
+    spec: required VmSpec,
+    /// The hard disks whose content the snapshot has.
+    disks: required Vec<SnapshotDisk>,
+}
+object! {
+    /// A disk at the time of a snapshot.
+    SnapshotDisk;
+    disk: required DiskId,
+    bytes: required u64,
+    allocation: required Allocation,
+    /// The backing chain, top first.
+    layers: required Vec<VolumeId>,
 }
 /// A snapshot of a VM.
 pub type SnapshotId = String;

@@ -39,6 +39,17 @@ object! {
     vms: required BTreeMap<String, bool>,
 }
 object! {
+    PoolVmBody new(vm: String, taken: bool);
+    /// Name or id.
+    vm: required String,
+    /// If false, the next user of the pool can get the VM with the data on its disks.
+    taken: required bool,
+    /// Required for a stateless pool, which replaces the VM's disks by the template's after each run.
+    allow_reset: optional bool,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
+object! {
     TemplateCreate new(name: String, from: CloneSource);
     /// An existing name creates the next version of that template.
     name: required String,

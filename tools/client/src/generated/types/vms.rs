@@ -393,7 +393,7 @@ object! {
     /// An administrator account that logs in with an SSH key.
     user: optional_nullable FirstUserBody,
     /// User data, at most 16 KiB: `#cloud-config`, a script that starts with `#!`, a MIME message, or any other format
-    /// that cloud-init detects by its first line.
+    /// that cloud-init detects by its first line. From feature level 13, also an Ignition config.
     user_data: optional_nullable String,
 }
 object! {
@@ -587,7 +587,7 @@ object! {
     InterfaceBody new(nic: String);
     /// The NIC's ID in the definition.
     nic: required String,
-    /// Addresses such as `192.0.2.5/24`, or `dhcp`. Empty means DHCP.
+    /// Addresses such as `192.0.2.5/24`, or `dhcp`. Empty means DHCP. From feature level 13, also `dhcp6` and `slaac`.
     addresses: optional Vec<String>,
     gateway: optional_nullable String,
 }
@@ -984,6 +984,31 @@ object! {
     bytes: nullable u64,
 }
 object! {
+    /// Windows settings. They make up a generated unattend file, or replace the variables in the VM's own.
+    Sysprep new();
+    /// Windows gets at most 15 characters, and none after a period. Default: derived from the VM's name.
+    computer_name: optional String,
+    /// The Active Directory domain to join.
+    domain: optional String,
+    /// The account for the domain join. Without one, the computer's account must exist.
+    domain_user: optional String,
+    /// Default: `en-US`.
+    input_locale: optional String,
+    organization: optional String,
+    /// The distinguished name of the organizational unit for the computer's account.
+    organizational_unit: optional String,
+    /// Default: `en-US`.
+    system_locale: optional String,
+    /// A Windows name, such as `Korea Standard Time`.
+    time_zone: optional String,
+    /// Default: `en-US`.
+    ui_language: optional String,
+    /// The local administrator who gets the VM's password. Default: `Administrator`.
+    user: optional String,
+    /// Default: `en-US`.
+    user_locale: optional String,
+}
+object! {
     /// Sockets, cores per socket and threads per core. Their product is the number of vCPUs.
     TopologyBody new(sockets: u32, cores: u32, threads: u32);
     sockets: required u32,
@@ -1125,18 +1150,28 @@ object! {
 }
 object! {
     /// `POST /v1/vms/{id}/run-once`. At least one field besides `host` is required.
-    VmRunOnce new() secret(unattend);
+    VmRunOnce new() secret(domain_password, password, product_key, unattend);
     /// The only devices that the firmware boots, in order: IDs of disks and NICs, and `CD1` to `CD4`.
     boot_order: optional_nullable Vec<String>,
     /// The ISO images for the drives from `CD1` on, each a path on the hosts, `disk:NAME`, or an empty string for no
     /// medium. Missing drives are added, and further drives keep their media.
     cdroms: optional_nullable Vec<String>,
+    /// Replaces the DNS search domains. This and the following fields need feature level 13.
+    dns_search: optional_nullable Vec<String>,
+    /// Replaces the password for the domain join; an empty string for none.
+    domain_password: optional_nullable String,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
     /// Replaces all cloud-init settings; `{}` for none. Needs feature level 13.
     first_boot: optional_nullable FirstBootBody,
     /// Name or id of the host to run on. By default, the scheduler chooses.
     host: optional_nullable String,
+    /// Replaces the guest's password; an empty string for none.
+    password: optional_nullable String,
+    /// Replaces the Windows product key; an empty string for none.
+    product_key: optional_nullable String,
+    /// Replaces the sysprep settings; `{}` for none.
+    sysprep: optional_nullable Sysprep,
     /// Replaces the Windows unattend file; an empty string for none. Needs feature level 13.
     unattend: optional_nullable String,
 }
@@ -1167,7 +1202,7 @@ object! {
 object! {
     /// The definition of a VM. It is copied into the permit when the VM starts. The default is empty and not valid for
     /// a VM.
-    VmSpec secret(unattend);
+    VmSpec secret(domain_password, password, product_key, unattend);
     machine: required MachineType,
     vcpus: required u32,
     memory_mib: required u64,
@@ -1191,6 +1226,10 @@ object! {
     cpu: optional CpuBody,
     /// Omitted from JSON if `shared`.
     cpu_policy: optional CpuPolicy,
+    /// The DNS search domains for cloud-init. Omitted from JSON if there are none.
+    dns_search: optional Vec<String>,
+    /// `******` if the user for the domain join has a password, and otherwise omitted from JSON.
+    domain_password: optional String,
     first_boot: optional_nullable FirstBootBody,
     /// The memory that automatic ballooning leaves to the guest. 0, and omitted from JSON: `memory_mib` divided by the
     /// memory overcommit ratio of the cluster.
@@ -1217,8 +1256,12 @@ object! {
     /// The guest's operating system. Omitted from JSON at its default.
     os: optional OsKind,
     pages: optional MemoryPages,
+    /// `******` if the guest gets a password at its first boot, and otherwise omitted from JSON.
+    password: optional String,
     /// PCI functions and mediated devices of the host. Omitted from JSON if there are none.
     pci_devices: optional Vec<HostDeviceRequest>,
+    /// `******` if Windows gets a product key, and otherwise omitted from JSON.
+    product_key: optional String,
     /// The evidence needed to end the VM's permit without confirmation from its host. `None`: the default of
     /// `VmSpec::release_class`.
     release: optional_nullable ReleaseClass,
@@ -1226,6 +1269,8 @@ object! {
     secure_boot: optional bool,
     /// The SMBIOS system information. Omitted from JSON at its default.
     smbios: optional Smbios,
+    /// The settings for a sysprepped Windows image. Omitted from JSON if there are none.
+    sysprep: optional Sysprep,
     /// Adds a TPM 2.0, whose keys are stored in the UEFI variables file. Omitted from JSON if false.
     tpm: optional bool,
     /// The path of the UEFI variable store, in the same form as a disk path. Omitted from JSON if unset, because
@@ -1240,7 +1285,7 @@ object! {
 }
 object! {
     /// The hardware and boot configuration of a VM. On `PATCH`, omitted fields are unchanged.
-    VmSpecBody new() secret(unattend);
+    VmSpecBody new() secret(domain_password, password, product_key, unattend);
     /// The devices that the firmware boots, in order: IDs of disks and NICs, and `CD1` to `CD4` for the CD-ROM drives.
     /// Other devices are not booted. An empty list restores the default order.
     boot_order: optional_nullable Vec<String>,
@@ -1260,6 +1305,10 @@ object! {
     cpu_policy: optional_nullable CpuPolicy,
     /// All disks; a `PATCH` with disks replaces them.
     disks: optional_nullable Vec<DiskBody>,
+    /// Up to 6 DNS search domains for cloud-init. This and the following fields need feature level 13.
+    dns_search: optional_nullable Vec<String>,
+    /// The password of `sysprep.domain_user`. It is write-only, like `password`.
+    domain_password: optional_nullable String,
     /// The cloud-init settings. An empty object removes them.
     first_boot: optional_nullable FirstBootBody,
     /// The memory that automatic ballooning leaves to the guest: 64 to `memory_mib`. 0 (default) is `memory_mib`
@@ -1301,8 +1350,13 @@ object! {
     os: optional_nullable String,
     /// Backing of guest memory: `any` (default), or huge pages reserved on the host, `2MiB` or `1GiB`.
     pages: optional_nullable String,
+    /// The password of the cloud-init user or of Windows's Administrator. It is stored encrypted, and responses show
+    /// `******`. That value keeps the password, and an empty string removes it.
+    password: optional_nullable String,
     /// PCI functions and mediated devices of the host.
     pci_devices: optional_nullable Vec<HostDeviceRequest>,
+    /// The Windows product key. It is write-only, like `password`.
+    product_key: optional_nullable String,
     /// `lease`, `power`, `storage` or `operator`. Default: `lease` for highly available VMs, otherwise `operator`.
     /// `storage` is not implemented: if its host becomes unreachable, such a VM waits for an operator.
     release: optional_nullable String,
@@ -1310,6 +1364,8 @@ object! {
     secure_boot: optional_nullable bool,
     /// The SMBIOS system information, replaced as a whole. An empty object restores the defaults.
     smbios: optional_nullable Smbios,
+    /// The settings for a sysprepped Windows image, replaced as a whole. An empty object removes them.
+    sysprep: optional_nullable Sysprep,
     /// Add a TPM 2.0, in which guests keep disk encryption keys. Its own keys are stored with the UEFI variables.
     tpm: optional_nullable bool,
     /// The file or device for the UEFI variables, specified like a disk path and created at the first start. Default:

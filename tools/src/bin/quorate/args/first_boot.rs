@@ -15,7 +15,7 @@ pub struct FirstBootArgs {
     /// option is required if that gives no valid hostname.
     #[arg(long = "hostname", alias = "host-name", value_name = "NAME")]
     pub host_name: Option<String>,
-    /// Create a user with full privileges who logs in by SSH key
+    /// Create a user with full privileges who logs in by SSH key or with --password
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
     /// SSH key for --user, as an authorized_keys line or a .pub file; repeatable
@@ -23,7 +23,7 @@ pub struct FirstBootArgs {
     pub ssh_key: Vec<String>,
     /// IP address of a NIC: NIC=ADDRESS/PREFIX, or NIC=dhcp; repeatable
     ///
-    /// A NIC can use both forms.
+    /// A NIC can use both forms, and for IPv6 also NIC=dhcp6 and NIC=slaac.
     #[arg(long, value_name = "NIC=ADDRESS", value_parser = parse_pair)]
     pub address: Vec<(String, String)>,
     /// Gateway of a NIC: NIC=ADDRESS; one for IPv4 and one for IPv6
@@ -36,7 +36,7 @@ pub struct FirstBootArgs {
     /// With a single NIC and no --address, that NIC uses DHCP.
     #[arg(long, value_name = "ADDRESS")]
     pub dns: Vec<String>,
-    /// Custom user-data file: #cloud-config, a script, or MIME multipart
+    /// Custom user-data file: #cloud-config, a script, MIME multipart, or an Ignition config
     ///
     /// The file has at most 16 KiB, and may be compressed with gzip. Do not include passwords: the content is visible
     /// in the log and in `vm show`.

@@ -252,6 +252,8 @@ pub struct MachineArgs {
     #[command(flatten)]
     pub first_boot: FirstBootArgs,
     #[command(flatten)]
+    pub guest_setup: super::GuestSetupArgs,
+    #[command(flatten)]
     pub migration: MigrationArgs,
 }
 

@@ -28,7 +28,7 @@ pub enum SnapshotCommand {
     /// Show a snapshot
     #[command(after_help = "Example:\n  quorate snapshot show web1 before-upgrade")]
     Show { vm: String, snapshot: String },
-    /// Snapshot all disks of a VM atomically; the guest agent, if present, freezes the file systems
+    /// Snapshot the disks of a VM atomically; the guest agent, if present, freezes the file systems
     #[command(after_help = "Example:\n  quorate snapshot create web1 before-upgrade")]
     Create {
         vm: String,
@@ -45,6 +45,9 @@ pub enum SnapshotCommand {
         /// Include memory; the guest is paused while it is saved
         #[arg(long)]
         memory: bool,
+        /// Include only this disk, by name or id; repeatable. A restore keeps the content of the others
+        #[arg(long = "disk", value_name = "DISK")]
+        disks: Vec<String>,
         #[command(flatten)]
         follow: Follow,
     },

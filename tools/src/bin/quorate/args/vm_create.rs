@@ -51,7 +51,7 @@ pub struct CreateArgs {
     #[command(flatten)]
     pub scheduling: SchedulingArgs,
     /// Add no cloud-init disk; by default a VM with --image and a NIC on a network gets one with your SSH key
-    #[arg(long, conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
+    #[arg(long, conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "dns_search", "user_data"])]
     #[arg(help_heading = "Cloud-init")]
     pub no_cloud_init: bool,
     #[command(flatten)]

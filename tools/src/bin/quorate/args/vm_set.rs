@@ -31,6 +31,13 @@ pub struct ChangeArgs {
     /// Remove the Windows unattend file
     #[arg(long, conflicts_with = "unattend")]
     pub no_unattend: bool,
+    /// Remove the sysprep settings, with the product key and the domain password
+    #[arg(long, conflicts_with_all = ["sysprep", "product_key_file", "domain_password_file"])]
+    #[arg(help_heading = "First boot")]
+    pub no_sysprep: bool,
+    /// Remove the guest's password from the definition
+    #[arg(long, conflicts_with_all = ["password", "password_file"], help_heading = "First boot")]
+    pub no_password: bool,
     /// Remove all NICs
     #[arg(long, conflicts_with = "nic", hide = true)]
     pub no_nics: bool,
@@ -41,7 +48,7 @@ pub struct ChangeArgs {
     pub scheduling: SchedulingArgs,
     /// Remove the cloud-init configuration
     #[arg(long = "no-cloud-init", alias = "no-first-boot")]
-    #[arg(conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
+    #[arg(conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "dns_search", "user_data"])]
     #[arg(help_heading = "Cloud-init")]
     pub no_first_boot: bool,
     #[command(flatten)]

@@ -46,7 +46,9 @@ fn definition(text: &Text, given: Option<&str>) -> Result<VmCreate, String> {
     let body: VmCreate =
         serde_path_to_error::deserialize(Lenient(value)).map_err(|error| match error.path().to_string() {
             path if path == "." => error.inner().to_string(),
-            path if path.contains("first_boot") => format!("{path}: {}", without_value(&error.inner().to_string())),
+            path if ["first_boot", "password", "product_key"].iter().any(|name| path.contains(name)) => {
+                format!("{path}: {}", without_value(&error.inner().to_string()))
+            }
             path => format!("{path}: {}", error.inner()),
         })?;
     // Undecodable bytes are tolerated in comments, but not in values.

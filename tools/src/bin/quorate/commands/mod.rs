@@ -32,6 +32,7 @@ mod fetch;
 mod firmware_change;
 mod frame_io;
 mod guest;
+mod guest_setup;
 mod host;
 mod host_add;
 mod host_check;

@@ -190,7 +190,7 @@ pub async fn has_overlay_nic(context: &Context, body: &VmCreate) -> Result<bool,
 /// A cloud image configures neither its NIC nor SSH without a cloud-init disk. Adds one unless the VM has its own
 /// settings, and returns a note that describes it.
 pub fn add_default_cloud_init(body: &mut VmCreate) -> Result<Option<String>, Failure> {
-    if body.spec.first_boot.is_some() || body.spec.os == Some(OsKind::Windows) {
+    if body.spec.first_boot.is_some() || body.spec.sysprep.is_some() || body.spec.os == Some(OsKind::Windows) {
         return Ok(None);
     }
     let Some(host_name) = names::guest_host(&body.name) else {

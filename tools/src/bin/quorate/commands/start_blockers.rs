@@ -1,7 +1,7 @@
 //! Names what delays or prevents the start of a VM: storage jobs, and the causes of a rejection.
 
 use hostd_api::display::printable;
-use hostd_api::read::{List, ReadQuery};
+use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::simulation::Scenario;
 use hostd_api::spec::VmSpecBody;
 use hostd_api::storage::{DiskView, JobView};
@@ -26,7 +26,9 @@ pub async fn why(context: &Context, vm: &str) -> Result<(), Failure> {
         for note in describe(context, &shown.item, None).await {
             output::print(&format!("\n{note}\n"))?;
         }
-        if matches!(shown.item.status, VmStatus::Down | VmStatus::Suspended)
+        if let Some(hold) = import_hold(context, &shown).await {
+            output::print(&format!("\nNow: {hold}\n"))?;
+        } else if matches!(shown.item.status, VmStatus::Down | VmStatus::Suspended)
             && !context.reads_history
             && let Some(cause) = simulate_start(context, vm).await
         {
@@ -34,6 +36,21 @@ pub async fn why(context: &Context, vm: &str) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Why the VM's import keeps it from starting.
+pub async fn import_hold(context: &Context, vm: &Item<VmView>) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct Details {
+        import_hold: Option<String>,
+    }
+    if vm.item.host_name.is_some() {
+        return None;
+    }
+    let (id, query) = (vm.item.id.to_string(), ReadQuery { min_seq: Some(vm.applied_seq), ..ReadQuery::default() });
+    let read = async { context.client.get::<Item<Details>>(&["v1", "vms", &id], &query).await.ok()?.item.import_hold };
+    let why = super::lookup::for_table(context, read).await?;
+    Some(printable(&format!("VM {} cannot start: {why}", vm.item.name)))
 }
 
 /// Why the VM would not start now. `None` also for a user without a role on the site, who may not simulate.

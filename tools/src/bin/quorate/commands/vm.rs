@@ -170,6 +170,7 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
     if let Some(path) = &args.machine.unattend {
         body.spec.unattend = Some(definition::unattend(path)?);
     }
+    super::guest_setup::apply(&args.machine.guest_setup, &mut body.spec)?;
     args.machine.apply(&body.name, files, &mut body.spec);
     if args.no_nics {
         body.spec.nics = Some(Vec::new());
@@ -200,6 +201,7 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
         || machine.first_boot.is_given()
         || machine.migration.is_given()
         || machine.smbios.is_some()
+        || !machine.guest_setup.sysprep.is_empty()
     {
         let vm = context.client.vm(&args.vm, None).await?.item;
         present_parts(&vm, machine, &mut parts)?;
@@ -333,6 +335,13 @@ fn patch(args: &ChangeArgs, name: &str, mut spec: VmSpecBody) -> Result<VmPatch,
     if let Some(path) = &machine.unattend {
         spec.unattend = Some(definition::unattend(path)?);
     }
+    super::guest_setup::apply(&machine.guest_setup, &mut spec)?;
+    if args.no_sysprep {
+        spec.sysprep = Some(Box::default());
+    }
+    if args.no_password {
+        spec.password = Some(Default::default());
+    }
     if args.no_unattend {
         spec.unattend = Some(String::new());
     }
@@ -358,10 +367,11 @@ fn patch(args: &ChangeArgs, name: &str, mut spec: VmSpecBody) -> Result<VmPatch,
     args.scheduling.clone().apply(&mut scheduling);
     let removes =
         args.no_initrd || args.no_disks || args.no_nics || args.no_cdroms || args.no_first_boot || args.no_boot_order;
+    let removes = removes || args.no_unattend || args.no_sysprep || args.no_password;
     Ok(VmPatch {
         name: args.rename.clone(),
         run_strategy: args.run_strategy.map(Into::into),
-        spec: (removes || args.no_unattend || *machine != MachineArgs::default()).then_some(spec),
+        spec: (removes || *machine != MachineArgs::default()).then_some(spec),
         scheduling,
         ..VmPatch::default()
     })
@@ -377,6 +387,9 @@ fn present_parts(vm: &VmView, machine: &MachineArgs, spec: &mut VmSpecBody) -> R
     }
     if machine.migration.is_given() {
         spec.migration = Some(as_body(&vm.spec.migration)?);
+    }
+    if !machine.guest_setup.sysprep.is_empty() {
+        spec.sysprep = Some(vm.spec.sysprep.clone());
     }
     if machine.smbios.is_some() {
         spec.smbios = Some(vm.spec.smbios.clone());
@@ -527,12 +540,14 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     super::vm_resize::explain_pending(context, &shown.item, shown.applied_seq).await;
     let spec = &shown.item.spec;
     let is_held = [spec.release, Some(shown.item.release)].contains(&Some(ReleaseClass::Storage));
-    if spec.machine.has_firmware() || spec.highly_available || is_held || has_network {
+    let hold = super::start_blockers::import_hold(context, &shown).await;
+    // The disks of a VM that is being imported are incomplete.
+    if hold.is_none() && (spec.machine.has_firmware() || spec.highly_available || is_held || has_network) {
         warn_of_boot(context, vm, shown.applied_seq).await;
     }
     let has_overlay = context.format == Format::Table && !shown.item.addresses.is_empty();
     let inbound = if has_overlay { super::inbound::notes_for(context, shown.item.id).await } else { Vec::new() };
-    inbound.iter().chain(&blockers).for_each(|note| output::advise(context.format, note));
+    inbound.iter().chain(&blockers).chain(&hold).for_each(|note| output::advise(context.format, note));
     // This query reaches the hosts, so it is skipped for JSON and YAML output, which scripts poll.
     if is_waiting && let Some(waiting) = context.client.why(vm).await?.item.waiting {
         output::advise(context.format, &format!("no host can run it now: {}", waiting.message()));

@@ -176,6 +176,11 @@ fn show_has_every_setting_that_is_not_the_default() {
         tpm: true,
         clipboard: true,
         instance_id: Default::default(),
+        dns_search: vec!["example.test".into()],
+        sysprep: Default::default(),
+        password: Default::default(),
+        product_key: Default::default(),
+        domain_password: Default::default(),
         secure_boot: true,
         virtio_transitional: true,
         nics: from_value(json!([{"id": "lan", "bridge": "br0", "mac": "52:54:00:00:00:01", "slot": 4}])).unwrap(),
@@ -245,7 +250,7 @@ fn show_has_every_setting_that_is_not_the_default() {
         | cloud-init dns: 192.0.2.53 | cloud-init nic lan: 192.0.2.2/24, gateway 192.0.2.1 | cloud-init user data: yes
         | on watchdog: pause | on panic: power-off | migrate automatically: no | migrate downtime: 1 ms
         | migrate bandwidth: 2 MiB/s | migrate timeout: 3 s per GiB | smbios serial: S-42 | boot order: CD1, root
-        | guaranteed memory: 1 GiB | cpu policy: isolate-threads | numa nodes: 2",
+        | guaranteed memory: 1 GiB | cpu policy: isolate-threads | numa nodes: 2 | dns search: example.test",
     );
 }
 

@@ -125,10 +125,12 @@ async fn handle(
         Ok(with_token) => with_token,
         Err(problem) => return problem_response(&problem),
     };
-    let Ok(body) = axum::body::to_bytes(body, MAX_BODY_BYTES).await else {
+    let has_plan = with_token && parts.uri.path() == "/v1/site-import-runs";
+    let max_bytes = if has_plan { hostd_api::site_import::PLAN_MAX_BYTES } else { MAX_BODY_BYTES };
+    let Ok(body) = axum::body::to_bytes(body, max_bytes).await else {
         return problem_response(&Problem::new(
             Code::BodyTooLarge,
-            format!("the body has more than {MAX_BODY_BYTES} bytes"),
+            format!("the body has more than {max_bytes} bytes"),
         ));
     };
     let mut headers = forwarded_headers(&parts.headers);

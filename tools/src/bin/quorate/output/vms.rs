@@ -253,6 +253,13 @@ impl Show for VmDetails {
         if tagged.unattend.take().is_some() {
             table.field("unattend file", "yes");
         }
+        if let Some(domains) = tagged.dns_search.take() {
+            table.field("dns search", domains.join(", "));
+        }
+        let mut sysprep = tagged.sysprep.take().unwrap_or_default();
+        for (name, value) in sysprep.values_mut().into_iter().filter(|(_, value)| !value.is_empty()) {
+            table.field(&format!("sysprep {}", name.replace('_', " ")), value.as_str());
+        }
         if let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(tagged) {
             for (name, value) in &fields {
                 let text =

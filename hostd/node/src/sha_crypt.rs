@@ -1,0 +1,79 @@
+//! SHA-512 crypt, the password hash `$6$` that every Linux reads from `/etc/shadow`. cloud-init copies its seed to the
+//! guest's disk, so a plain password would reach every backup and template, and Ignition accepts only hashes.
+
+use ring::digest::{Context, SHA512, digest};
+
+const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+/// The default of the format.
+const ROUNDS: usize = 5000;
+const SALT_CHARS: usize = 16;
+
+/// Whether the text is already a hash, which oVirt's clients may send in place of the password.
+pub(crate) fn is_hash(text: &str) -> bool {
+    let is_known = |byte: u8| ALPHABET.contains(&byte) || b"$=".contains(&byte);
+    match text.split('$').collect::<Vec<_>>()[..] {
+        ["", "1" | "2a" | "2b" | "2y" | "5" | "6" | "y", _, .., last] => last.len() >= 22 && text.bytes().all(is_known),
+        _ => false,
+    }
+}
+
+pub(crate) fn salt_of(entropy: &[u8]) -> String {
+    digest(&SHA512, entropy).as_ref().iter().take(SALT_CHARS).map(|byte| character(u32::from(*byte))).collect()
+}
+
+fn character(bits: u32) -> char {
+    char::from(ALPHABET[bits as usize % ALPHABET.len()])
+}
+
+fn sha512<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut context = Context::new(&SHA512);
+    parts.into_iter().for_each(|part| context.update(part));
+    context.finish().as_ref().to_vec()
+}
+
+fn stretched(bytes: &[u8], length: usize) -> Vec<u8> {
+    bytes.iter().copied().cycle().take(length).collect()
+}
+
+/// `salt_text` has at most 16 characters of the alphabet.
+pub(crate) fn hash(password: &str, salt_text: &str) -> String {
+    let (key, salt) = (password.as_bytes(), salt_text.as_bytes());
+    let alternate = sha512([key, salt, key]);
+    let filler = stretched(&alternate, key.len());
+    let bits = std::iter::successors(Some(key.len()), |bits| Some(bits >> 1)).take_while(|bits| *bits > 0);
+    let by_length = bits.map(|bits| if bits & 1 == 1 { &alternate[..] } else { key });
+    let mut sum = sha512([key, salt, &filler[..]].into_iter().chain(by_length));
+    let key = stretched(&sha512(std::iter::repeat_n(key, key.len())), key.len());
+    let salt = stretched(&sha512(std::iter::repeat_n(salt, 16 + usize::from(sum[0]))), salt.len());
+    for round in 0..ROUNDS {
+        let (first, last) = if round & 1 == 1 { (&key, &sum) } else { (&sum, &key) };
+        let middle = [(3, &salt), (7, &key)].into_iter().filter(|(period, _)| !round.is_multiple_of(*period));
+        let parts = std::iter::once(first).chain(middle.map(|(_, part)| part)).chain([last]);
+        sum = sha512(parts.map(Vec::as_slice));
+    }
+    let mut text = format!("$6${salt_text}$");
+    for group in 0..21 {
+        let mut bytes = [sum[group], sum[group + 21], sum[group + 42]];
+        bytes.rotate_left(group % 3);
+        let bits = u32::from_be_bytes([0, bytes[0], bytes[1], bytes[2]]);
+        text.extend([0, 6, 12, 18].map(|shift| character(bits >> shift)));
+    }
+    text.extend([0, 6].map(|shift| character(u32::from(sum[63]) >> shift)));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The expected values are from `openssl passwd -6`.
+    #[test]
+    fn hashes_match_openssl() {
+        let short =
+            "$6$saltstring$svn8UoSVapNtMuq1ukKS4tPQd8iKwSMHWjl/O817G3uBnIFNjnQJuesI68u4OTLiBFdcbYEdFCoEOfaS35inz1";
+        let long = "$6$0123456789abcdef$i.X/1lCsJ/qorDAB9GEgS1lw9KArEGTBkXLTwt3.mUnr4Uzn9nZz2NZL2zlaH.sFL0dapZ89tffxfJvgGJnyP.";
+        assert_eq!(hash("Hello world!", "saltstring"), short);
+        assert_eq!(hash(&"é".repeat(70), "0123456789abcdef"), long);
+        assert!(is_hash(short) && !is_hash("$6$a$b") && !is_hash(&format!("{short}:0")) && !is_hash("RANDOM"));
+    }
+}

@@ -1,0 +1,38 @@
+//! The download of a disk as a qcow2 file.
+
+use std::io;
+use std::ops::Range;
+
+use futures::Stream;
+use hostd_api::Problem;
+use hostd_api::storage::Qcow2Info;
+use storage::qcow2_export::Qcow2Export;
+
+use super::{Download, apart, problem};
+
+pub struct Qcow2Download {
+    download: Download,
+    export: Qcow2Export,
+}
+
+impl Download {
+    pub async fn into_qcow2(self) -> Result<Qcow2Download, Problem> {
+        let (volumes, fold) = (self.source.host.storage.volumes.clone(), self.source.fold.clone());
+        let (top, bytes) = (self.frozen.chain[0], self.frozen.bytes);
+        let export = apart(move || Qcow2Export::open(&volumes.chain(&fold.state, top)?, bytes)).await;
+        Ok(Qcow2Download { download: self, export: export.map_err(problem)? })
+    }
+}
+
+impl Qcow2Download {
+    pub fn info(&self) -> Qcow2Info {
+        let (content, layout) = (self.download.etag().trim_matches('"'), self.export.layout_hash().to_hex());
+        Qcow2Info { bytes: self.export.file_bytes(), etag: format!("\"{content}-{}\"", &layout[..16]) }
+    }
+
+    /// Like [`Download::read`], for a range of the file.
+    pub async fn read(self, wanted: Range<u64>) -> Result<impl Stream<Item = io::Result<Vec<u8>>> + Send, Problem> {
+        let Qcow2Download { download, export } = self;
+        download.stream(move |_, take| export.read(wanted, take)).await
+    }
+}

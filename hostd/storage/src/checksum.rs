@@ -1,0 +1,138 @@
+//! Checksums of a disk's guest-visible data, read from the storage with direct I/O.
+
+use std::ops::Range;
+
+use ring::digest;
+
+use crate::disk_io::ChainReader;
+use crate::volumes::Layer;
+use crate::{Result, direct};
+
+const CHUNK_BYTES: u64 = 4 << 20;
+/// The data that is read between two calls of `proceed`.
+const CHECK_INTERVAL_BYTES: u64 = 64 << 20;
+/// ovirt-imageio shortens BLAKE2b to this.
+const BLAKE2B_BYTES: usize = 32;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Algorithm {
+    Blake2b,
+    Sha1,
+    Sha256,
+}
+
+enum Hasher {
+    Blake2b(blake2b_simd::State),
+    Sha(digest::Context),
+}
+
+impl Algorithm {
+    pub fn parse(name: &str) -> Option<Algorithm> {
+        match name {
+            "blake2b" => Some(Algorithm::Blake2b),
+            "sha1" => Some(Algorithm::Sha1),
+            "sha256" => Some(Algorithm::Sha256),
+            _ => None,
+        }
+    }
+
+    fn hasher(self) -> Hasher {
+        match self {
+            Algorithm::Blake2b => Hasher::Blake2b(blake2b_simd::Params::new().hash_length(BLAKE2B_BYTES).to_state()),
+            Algorithm::Sha1 => Hasher::Sha(digest::Context::new(&digest::SHA1_FOR_LEGACY_USE_ONLY)),
+            Algorithm::Sha256 => Hasher::Sha(digest::Context::new(&digest::SHA256)),
+        }
+    }
+
+    fn digest(self, data: &[u8]) -> Vec<u8> {
+        let mut hasher = self.hasher();
+        hasher.update(data);
+        hasher.finish()
+    }
+}
+
+impl Hasher {
+    fn update(&mut self, data: &[u8]) {
+        match self {
+            Hasher::Blake2b(state) => {
+                state.update(data);
+            }
+            Hasher::Sha(context) => context.update(data),
+        }
+    }
+
+    fn finish(self) -> Vec<u8> {
+        match self {
+            Hasher::Blake2b(state) => state.finalize().as_bytes().to_vec(),
+            Hasher::Sha(context) => context.finish().as_ref().to_vec(),
+        }
+    }
+}
+
+/// Reads through a [`ChainReader`], and stops when `proceed` fails.
+struct CheckedReader<'a> {
+    reader: ChainReader,
+    proceed: &'a mut dyn FnMut() -> Result,
+    unchecked_bytes: u64,
+}
+
+impl CheckedReader<'_> {
+    fn read_at(&mut self, offset: u64, buffer: &mut [u8]) -> Result {
+        self.unchecked_bytes += buffer.len() as u64;
+        if self.unchecked_bytes >= CHECK_INTERVAL_BYTES {
+            self.unchecked_bytes = 0;
+            (self.proceed)()?;
+        }
+        self.reader.read_at(offset, buffer)
+    }
+}
+
+/// The SHA-256 of the concatenated `ranges`, in hexadecimal. Only the parts of the disk with a range are mapped, so
+/// ranges should ascend.
+pub fn of_ranges(
+    chain: &[Layer],
+    size_bytes: u64,
+    ranges: &[Range<u64>],
+    proceed: &mut dyn FnMut() -> Result,
+) -> Result<String> {
+    let mut reader = CheckedReader { reader: ChainReader::unscanned(chain, size_bytes)?, proceed, unchecked_bytes: 0 };
+    let (mut hasher, mut memory) = (Algorithm::Sha256.hasher(), Vec::new());
+    let buffer = direct::aligned(&mut memory, CHUNK_BYTES as usize);
+    for range in ranges {
+        for at in range.clone().step_by(CHUNK_BYTES as usize) {
+            let chunk = &mut buffer[..CHUNK_BYTES.min(range.end - at) as usize];
+            reader.read_at(at, chunk)?;
+            hasher.update(chunk);
+        }
+    }
+    Ok(crate::hex(&hasher.finish()))
+}
+
+/// The checksum of ovirt-imageio for the first `length` bytes, in hexadecimal: the digest of the digests of all blocks.
+pub fn of_blocks(
+    chain: &[Layer],
+    length: u64,
+    algorithm: Algorithm,
+    block_bytes: u64,
+    proceed: &mut dyn FnMut() -> Result,
+) -> Result<String> {
+    let mut reader = ChainReader::open(chain, length.next_multiple_of(512), 0)?;
+    let mut data = std::mem::take(&mut reader.data).into_iter().peekable();
+    let mut reader = CheckedReader { reader, proceed, unchecked_bytes: 0 };
+    let (zeros, mut memory) = (vec![0; block_bytes as usize], Vec::new());
+    let buffer = direct::aligned(&mut memory, zeros.len());
+    let (mut hasher, zero_digest) = (algorithm.hasher(), algorithm.digest(&zeros));
+    for at in (0..length).step_by(zeros.len()) {
+        let block = &mut buffer[..block_bytes.min(length - at) as usize];
+        while data.next_if(|range| range.end <= at).is_some() {}
+        let is_hole = block.len() == zeros.len() && data.peek().is_none_or(|range| range.start >= at + block_bytes);
+        if !is_hole {
+            reader.read_at(at, block)?;
+        }
+        match is_hole || *block == zeros[..] {
+            true => hasher.update(&zero_digest),
+            false => hasher.update(&algorithm.digest(block)),
+        }
+    }
+    Ok(crate::hex(&hasher.finish()))
+}

@@ -1,0 +1,160 @@
+//! A backing chain as one standalone qcow2 file that is never stored. Each of its clusters is computed on demand, so a
+//! client can read any range.
+//!
+//! ```text
+//! header | L1 table | refcount table | refcount blocks | L2 tables | data, in the order of the disk
+//! ```
+
+use std::ops::Range;
+
+use vmm_control::image::header::MAGIC;
+
+use crate::disk_io::ChainReader;
+use crate::volumes::Layer;
+use crate::{Result, direct};
+
+const CLUSTER_BITS: u32 = 16;
+const CLUSTER_BYTES: u64 = 1 << CLUSTER_BITS;
+/// In one cluster of an L1, L2 or refcount table.
+const ENTRIES: u64 = CLUSTER_BYTES / 8;
+/// In one refcount block, at 16 bits each.
+const REFCOUNTS: u64 = CLUSTER_BYTES / 2;
+/// Marks a table entry whose cluster has a refcount of 1.
+const COPIED: u64 = 1 << 63;
+const CHUNK_CLUSTERS: u64 = 64;
+
+/// Consecutive clusters of the disk that hold data.
+struct Run {
+    clusters: Range<u64>,
+    /// The number of data clusters in earlier runs.
+    preceding: u64,
+}
+
+/// Positions are cluster numbers in the file.
+pub struct Qcow2Export {
+    reader: ChainReader,
+    disk_bytes: u64,
+    runs: Vec<Run>,
+    /// The L1 index of each L2 table.
+    tables: Vec<u64>,
+    refcount_table: u64,
+    refcount_blocks: Range<u64>,
+    data: Range<u64>,
+}
+
+fn l1_entries(disk_bytes: u64) -> u64 {
+    disk_bytes.div_ceil(CLUSTER_BYTES * ENTRIES)
+}
+
+impl Qcow2Export {
+    pub fn open(chain: &[Layer], disk_bytes: u64) -> Result<Qcow2Export> {
+        let reader = ChainReader::open(chain, disk_bytes, 0)?;
+        let (mut runs, mut tables, mut data_clusters) = (Vec::new(), Vec::new(), 0);
+        for range in &reader.data {
+            let clusters = range.start / CLUSTER_BYTES..range.end.div_ceil(CLUSTER_BYTES);
+            tables.extend(clusters.start / ENTRIES..clusters.end.div_ceil(ENTRIES));
+            runs.push(Run { clusters: clusters.clone(), preceding: data_clusters });
+            data_clusters += clusters.end - clusters.start;
+        }
+        tables.dedup();
+        let refcount_table = 1 + l1_entries(disk_bytes).div_ceil(ENTRIES);
+        let others = refcount_table + tables.len() as u64 + data_clusters;
+        // The refcount structures count themselves too.
+        let mut blocks: u64 = 1;
+        while blocks * REFCOUNTS < others + blocks + blocks.div_ceil(ENTRIES) {
+            blocks += 1;
+        }
+        let first_block = refcount_table + blocks.div_ceil(ENTRIES);
+        let first_data = first_block + blocks + tables.len() as u64;
+        let (refcount_blocks, data) = (first_block..first_block + blocks, first_data..first_data + data_clusters);
+        Ok(Qcow2Export { reader, disk_bytes, runs, tables, refcount_table, refcount_blocks, data })
+    }
+
+    pub fn file_bytes(&self) -> u64 {
+        self.data.end * CLUSTER_BYTES
+    }
+
+    /// Identifies the layout, which a merge can change although the disk's content stays.
+    pub fn layout_hash(&self) -> blake3::Hash {
+        let bounds = self.runs.iter().flat_map(|run| [run.clusters.start, run.clusters.end]);
+        blake3::hash(&bounds.flat_map(u64::to_be_bytes).collect::<Vec<_>>())
+    }
+
+    /// Passes a range within the file to `take` in chunks, and stops at the first error.
+    pub fn read(&self, range: Range<u64>, take: &mut dyn FnMut(Vec<u8>) -> Result) -> Result {
+        let (end, mut memory) = (range.end.div_ceil(CLUSTER_BYTES), Vec::new());
+        let buffer = direct::aligned(&mut memory, (CHUNK_CLUSTERS * CLUSTER_BYTES) as usize);
+        for first in (range.start / CLUSTER_BYTES..end).step_by(CHUNK_CLUSTERS as usize) {
+            let (start, bytes) = (first * CLUSTER_BYTES, CHUNK_CLUSTERS.min(end - first) * CLUSTER_BYTES);
+            let mut done = 0;
+            while done < bytes {
+                done += self.fill(first + done / CLUSTER_BYTES, &mut buffer[done as usize..bytes as usize])?;
+            }
+            take(buffer[range.start.saturating_sub(start) as usize..bytes.min(range.end - start) as usize].to_vec())?;
+        }
+        Ok(())
+    }
+
+    /// Fills one or more clusters at the start of `buffer`, and returns their size.
+    fn fill(&self, cluster: u64, buffer: &mut [u8]) -> Result<u64> {
+        let Some(index) = cluster.checked_sub(self.data.start) else {
+            let mut content = self.metadata(cluster);
+            content.resize(CLUSTER_BYTES as usize, 0);
+            buffer[..content.len()].copy_from_slice(&content);
+            return Ok(CLUSTER_BYTES);
+        };
+        let run = &self.runs[self.runs.partition_point(|run| run.preceding <= index) - 1];
+        let offset = (run.clusters.start + index - run.preceding) * CLUSTER_BYTES;
+        let bytes = (run.clusters.end * CLUSTER_BYTES - offset).min(buffer.len() as u64);
+        let (data, padding) = buffer[..bytes as usize].split_at_mut(bytes.min(self.disk_bytes - offset) as usize);
+        padding.fill(0);
+        self.reader.read_at(offset, data).map(|()| bytes)
+    }
+
+    /// The content of a cluster before the data, without trailing zeros.
+    fn metadata(&self, cluster: u64) -> Vec<u8> {
+        let (blocks, first_table) = (&self.refcount_blocks, self.refcount_blocks.end);
+        let table = |part: u64, entry: &dyn Fn(u64) -> Option<u64>| -> Vec<u8> {
+            (part * ENTRIES..(part + 1) * ENTRIES).flat_map(|index| entry(index).unwrap_or(0).to_be_bytes()).collect()
+        };
+        let entry = |cluster: u64| COPIED | (cluster * CLUSTER_BYTES);
+        if cluster == 0 {
+            self.header()
+        } else if cluster < self.refcount_table {
+            table(cluster - 1, &|index| Some(entry(first_table + self.tables.binary_search(&index).ok()? as u64)))
+        } else if cluster < blocks.start {
+            let block = |index| Some(blocks.start + index).filter(|it| blocks.contains(it));
+            table(cluster - self.refcount_table, &|index| Some(block(index)? * CLUSTER_BYTES))
+        } else if cluster < blocks.end {
+            let counted = self.data.end.saturating_sub((cluster - blocks.start) * REFCOUNTS).min(REFCOUNTS);
+            1u16.to_be_bytes().repeat(counted as usize)
+        } else {
+            table(self.tables[(cluster - first_table) as usize], &|index| self.data_cluster(index).map(entry))
+        }
+    }
+
+    /// Where a cluster of the disk is in the file.
+    fn data_cluster(&self, cluster: u64) -> Option<u64> {
+        let run = self.runs.get(self.runs.partition_point(|run| run.clusters.end <= cluster))?;
+        Some(self.data.start + run.preceding + cluster.checked_sub(run.clusters.start)?)
+    }
+
+    /// Version 3, without a backing file, encryption, snapshots, features or extensions.
+    fn header(&self) -> Vec<u8> {
+        const REFCOUNT_ORDER: u32 = 4;
+        const HEADER_BYTES: u32 = 104;
+        let mut header = vec![0; HEADER_BYTES as usize];
+        let mut set = |at: usize, field: &[u8]| header[at..at + field.len()].copy_from_slice(field);
+        set(0, &MAGIC);
+        set(4, &3u32.to_be_bytes());
+        set(20, &CLUSTER_BITS.to_be_bytes());
+        set(24, &self.disk_bytes.to_be_bytes());
+        set(36, &(l1_entries(self.disk_bytes) as u32).to_be_bytes());
+        set(40, &CLUSTER_BYTES.to_be_bytes());
+        set(48, &(self.refcount_table * CLUSTER_BYTES).to_be_bytes());
+        set(56, &((self.refcount_blocks.start - self.refcount_table) as u32).to_be_bytes());
+        set(96, &REFCOUNT_ORDER.to_be_bytes());
+        set(100, &HEADER_BYTES.to_be_bytes());
+        header
+    }
+}

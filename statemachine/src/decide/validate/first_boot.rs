@@ -1,0 +1,99 @@
+//! Validation of the settings that accompany cloud-init settings and unattend files: secrets, search domains, sysprep.
+
+use seed::sysprep::{PASSWORD_VARIABLE, has_variables, is_valid_computer_name, is_valid_value};
+
+use super::invalid;
+use crate::decide::Context;
+use crate::reasons;
+use crate::rejection::Rejection;
+use crate::state::{FirstBoot, GuestSecret, OsKind, Sysprep, VmSpec};
+
+/// The nonce and the tag have 28 bytes.
+const CIPHERTEXT_MAX: usize = GuestSecret::MAX_BYTES + 64;
+
+/// Makes every secret reach the guest. A new one brings the settings that carry it, and an unchanged one is removed
+/// with them.
+pub(super) fn normalize(
+    context: &Context<'_>,
+    name: &str,
+    spec: &mut VmSpec,
+    known: Option<&VmSpec>,
+) -> Result<(), Rejection> {
+    let blank = VmSpec::default();
+    let known = known.unwrap_or(&blank);
+    resolve_redacted(spec, known);
+    if spec.secrets().iter().any(|secret| secret.ciphertext().len() > CIPHERTEXT_MAX) {
+        return Err(invalid("password", reasons::first_boot_value_invalid(&"password", &GuestSecret::MAX_BYTES)));
+    }
+    let is_new = |secret: &GuestSecret, before: &GuestSecret| secret.is_set() && secret != before;
+    let has_new_password = is_new(&spec.password, &known.password);
+    let has_new_windows_secret =
+        is_new(&spec.product_key, &known.product_key) || is_new(&spec.domain_password, &known.domain_password);
+    let is_windows = spec.os == OsKind::Windows || !spec.unattend.is_empty();
+    // Hosts of earlier releases do not replace variables.
+    let has_new_variables =
+        spec.unattend != known.unattend && has_variables(&spec.unattend) && context.level() >= FirstBoot::EXTRAS_LEVEL;
+    let takes_password = spec.first_boot.is_none() || spec.unattend.contains(PASSWORD_VARIABLE);
+    if spec.sysprep.is_set()
+        || has_new_variables
+        || has_new_windows_secret
+        || (has_new_password && is_windows && takes_password)
+    {
+        sysprep(name, spec, known)?;
+    } else {
+        (spec.product_key, spec.domain_password) = Default::default();
+    }
+    if spec.first_boot.is_none() {
+        let has_new_search = !spec.dns_search.is_empty() && spec.dns_search != known.dns_search;
+        if has_new_search || (has_new_password && !spec.sysprep.is_set()) {
+            spec.first_boot = Some(FirstBoot::default());
+        } else {
+            spec.dns_search.clear();
+        }
+    }
+    let is_in_unattend =
+        spec.sysprep.is_set() && (spec.unattend.is_empty() || spec.unattend.contains(PASSWORD_VARIABLE));
+    if spec.first_boot.is_none() && !is_in_unattend {
+        if has_new_password {
+            return Err(invalid("unattend file", reasons::UNATTEND_LACKS_PASSWORD));
+        }
+        spec.password = GuestSecret::default();
+    }
+    Ok(())
+}
+
+/// A definition from a backup shows only which secrets it had.
+fn resolve_redacted(spec: &mut VmSpec, known: &VmSpec) {
+    if spec.password.is_redacted() && !known.password.is_set() {
+        spec.remove_password();
+    }
+    for (secret, before) in spec.secrets_mut().into_iter().zip(known.secrets()) {
+        if secret.is_redacted() {
+            secret.clone_from(before);
+        }
+    }
+}
+
+fn sysprep(name: &str, spec: &mut VmSpec, known: &VmSpec) -> Result<(), Rejection> {
+    let reject = |why: String| Err(invalid("sysprep settings", why));
+    if !spec.machine.has_firmware() {
+        return reject(reasons::SYSPREP_NEEDS_FIRMWARE.to_owned());
+    }
+    // As with cloud-init, unchanged settings are not validated again, and do not follow a new name of the VM.
+    if spec.sysprep.is_set() && spec.sysprep == known.sysprep {
+        return Ok(());
+    }
+    for (setting, value) in spec.sysprep.values_mut() {
+        *value = value.trim().to_owned();
+        if value.len() > Sysprep::MAX_VALUE_BYTES || !is_valid_value(value) {
+            return reject(reasons::first_boot_value_invalid(&setting, &Sysprep::MAX_VALUE_BYTES));
+        }
+    }
+    let computer_name = &mut spec.sysprep.computer_name;
+    if computer_name.is_empty() || *computer_name == Sysprep::ANY_NAME {
+        *computer_name = if is_valid_computer_name(name) { name } else { Sysprep::ANY_NAME }.to_owned();
+    } else if !is_valid_computer_name(computer_name) {
+        return reject(reasons::SYSPREP_NAME_INVALID.to_owned());
+    }
+    Ok(())
+}

@@ -1,0 +1,248 @@
+//! The import record of a VM, and the hold that keeps the VM from running on both sites (ADR 81).
+
+use std::collections::BTreeSet;
+
+use super::context::wrong_state;
+use super::storage::attach;
+use super::table::command_table;
+use super::{Context, Decided, validate, vm};
+use crate::command::VmImportCommand;
+use crate::event::{Event, SiteImportRunRequested, VmImportChanged, VmImportProgressed, VmImportRemoved};
+use crate::ids::VmId;
+use crate::mutant::SiteMutant;
+use crate::reasons;
+use crate::rejection::Rejection;
+use crate::state::{Desired, RunStrategy, State, Vm, VmImportPhase, VmImportRecord, VmSpec};
+use crate::storage::{DiskId, Job, JobKind, JobStep, StepEffect};
+
+const NAME_MAX_BYTES: usize = 255;
+
+command_table! {
+    pub(super) fn dispatch(context: &Context<'_>, &VmImportCommand) -> Result<Decided, Rejection>;
+
+    Set { vm, name, source, phase, progress, summary, revision }: level 13, role Admin
+        => set(context.state, *vm, VmImportRecord {
+            name: name.clone(),
+            source: source.clone(),
+            phase: *phase,
+            revision: revision.saturating_add(1),
+            progress: progress.clone(),
+            summary: summary.clone(),
+            changed_ms: context.stamp.at_ms,
+        });
+    Remove { vm, force }: level 13, role Admin => remove(context.state, *vm, *force);
+    AuditRun { source, source_user, step }: level 13, role Admin => audit_run(source, source_user, step);
+}
+
+fn set(state: &State, vm: VmId, record: VmImportRecord) -> Result<Decided, Rejection> {
+    validate::text("name", &record.name, NAME_MAX_BYTES)?;
+    check_source(&record.source)?;
+    validate::text("summary", &record.summary, VmImportRecord::SUMMARY_MAX_BYTES)?;
+    if record.progress.len() > VmImportRecord::PROGRESS_MAX_BYTES {
+        let why = reasons::text_too_long(&record.progress.len(), &VmImportRecord::PROGRESS_MAX_BYTES);
+        return Err(validate::invalid("progress", why));
+    }
+    let before = state.vm_imports.get(&vm);
+    let revision = before.map_or(0, |it| it.revision);
+    if record.revision != revision + 1 {
+        return Err(reject(state, vm, &record, reasons::import_revision_stale(&revision)));
+    }
+    match before {
+        None => check_new(state, vm, &record)?,
+        Some(before) if before.source != record.source => {
+            return Err(reject(state, vm, before, reasons::import_source_differs(&before.source)));
+        }
+        Some(before) if before.phase != record.phase => check_phase_change(state, vm, before, record.phase)?,
+        Some(before) if before.name == record.name => {
+            let VmImportRecord { revision, progress, summary, .. } = record;
+            return Ok(Decided::one(VmImportProgressed { vm, revision, progress, summary }));
+        }
+        Some(_) => {}
+    }
+    Ok(Decided::one(VmImportChanged { vm, record }))
+}
+
+fn check_source(source: &str) -> Result<(), Rejection> {
+    validate::text("source", source, VmImportRecord::SOURCE_MAX_BYTES)?;
+    if source.is_empty() || source.contains(char::is_whitespace) {
+        return Err(validate::invalid("source", reasons::IMPORT_SOURCE_INVALID));
+    }
+    Ok(())
+}
+
+/// The importer overwrites the disks of a VM that has a record, so an existing VM never gets one.
+fn check_new(state: &State, vm: VmId, record: &VmImportRecord) -> Result<(), Rejection> {
+    if vm.0.is_nil() || vm.0.is_max() {
+        Err(validate::invalid("id", reasons::ID_RESERVED))
+    } else if record.phase != VmImportPhase::Creating {
+        Err(reject(state, vm, record, reasons::IMPORT_NEEDS_CREATING))
+    } else if state.vms.contains(&vm) || state.replicas.contains(&vm) {
+        Err(reject(state, vm, record, reasons::IMPORT_ID_IN_USE))
+    } else if state.vm_imports.len() >= vm::VMS_MAX {
+        Err(validate::invalid("VM", reasons::too_many_imports(&vm::VMS_MAX)))
+    } else {
+        Ok(())
+    }
+}
+
+fn check_phase_change(state: &State, vm: VmId, before: &VmImportRecord, next: VmImportPhase) -> Result<(), Rejection> {
+    if !before.phase.can_change_to(next) {
+        return Err(reject(state, vm, before, reasons::import_phase_change(&before.phase.name(), &next.name())));
+    }
+    match (state.vms.get(&vm), next) {
+        (None, VmImportPhase::CuttingOver | VmImportPhase::Moved) => {
+            Err(reject(state, vm, before, reasons::IMPORT_NEEDS_VM))
+        }
+        (Some(known), VmImportPhase::Moved) => attach::check_idle(state, vm, known),
+        (Some(known), _) if !before.phase.is_held() => check_can_hold(state, vm, known),
+        _ => Ok(()),
+    }
+}
+
+fn check_can_hold(state: &State, vm: VmId, known: &Vm) -> Result<(), Rejection> {
+    if (known.permit.is_some() || known.desired == Desired::Running) && !SiteMutant::ImportSkipsStopCheck.is_on() {
+        Err(wrong_state(known, reasons::vm_may_be_running(&known.name)))
+    } else if state.suspensions.contains(&vm) {
+        Err(wrong_state(known, reasons::vm_suspended(&known.name)))
+    } else if state.replicas.contains(&vm) {
+        Err(wrong_state(known, reasons::IMPORT_NEEDS_UNREPLICATED))
+    } else if state.jobs.values().any(|job| conflicts_with_import(job) && involves(job, vm, &known.spec)) {
+        // A restore can end with a start or with saved memory.
+        attach::check_idle(state, vm, known)
+    } else {
+        Ok(())
+    }
+}
+
+fn remove(state: &State, vm: VmId, force: bool) -> Result<Decided, Rejection> {
+    let Some(record) = state.vm_imports.get(&vm) else { return Ok(Decided::nothing()) };
+    match record.phase {
+        _ if !state.vms.contains(&vm) => {}
+        VmImportPhase::Creating => return Err(reject(state, vm, record, reasons::IMPORT_RECORD_IN_CREATION)),
+        phase if phase.is_held() && !force => {
+            return Err(reject(state, vm, record, reasons::IMPORT_RECORD_NEEDS_FORCE));
+        }
+        _ => {}
+    }
+    Ok(Decided::one(VmImportRemoved { vm, name: state.import_name(vm, record).to_owned(), phase: record.phase }))
+}
+
+fn audit_run(source: &str, source_user: &str, step: &str) -> Result<Decided, Rejection> {
+    check_source(source)?;
+    validate::text("user", source_user, NAME_MAX_BYTES)?;
+    validate::text("step", step, NAME_MAX_BYTES)?;
+    let (source, source_user, step) = (source.to_owned(), source_user.to_owned(), step.to_owned());
+    Ok(Decided::one(SiteImportRunRequested { source, source_user, step }))
+}
+
+fn reject(state: &State, vm: VmId, record: &VmImportRecord, why: impl Into<String>) -> Rejection {
+    Rejection::VmState { name: state.import_name(vm, record).to_owned(), why: why.into() }
+}
+
+pub(super) fn check_not_held(state: &State, vm: VmId) -> Result<(), Rejection> {
+    match state.vm_imports.get(&vm).zip(state.import_hold(vm)) {
+        Some((record, why)) => Err(reject(state, vm, record, why)),
+        None => Ok(()),
+    }
+}
+
+/// Runs after every rule, so that no command, present or future, starts a held VM.
+pub(super) fn check_events(context: &Context<'_>, events: &[Event]) -> Result<(), Rejection> {
+    let state = context.state;
+    if state.vm_imports.is_empty() {
+        return Ok(());
+    }
+    events.iter().try_for_each(|event| match event {
+        Event::VmDefined(e) if e.run_strategy == RunStrategy::Always => check_not_held(state, e.vm),
+        Event::VmDesiredChanged(e) if e.desired == Desired::Running => check_not_held(state, e.vm),
+        Event::VmPermitGranted(e) => {
+            check_not_held(state, e.vm)?;
+            check_opened_disks(context, events, e.vm)
+        }
+        Event::VmSpecChanged(e) if state.vms.get(&e.vm).is_some_and(|known| known.permit.is_some()) => {
+            check_opened_disks(context, events, e.vm)
+        }
+        Event::ReplicaChanged(e) if !state.replicas.contains(&e.vm) => check_not_held(state, e.vm),
+        _ => Ok(()),
+    })
+}
+
+/// Rejects a guest that would open a disk of a held VM for writing, at its start or by a hot plug.
+fn check_opened_disks(context: &Context<'_>, events: &[Event], vm: VmId) -> Result<(), Rejection> {
+    let after = context.state_after(events);
+    let Some(known) = after.vms.get(&vm) else { return Ok(()) };
+    let open = context.state.vms.get(&vm).and_then(|before| before.granted_spec.as_deref());
+    let mut opened: Vec<&str> = after.specs_of(&vm, known).flat_map(writable_paths).collect();
+    opened.retain(|path| open.is_none_or(|spec| writable_paths(spec).all(|old| old != *path)));
+    match held_vms(&after).find(|(_, held)| writable_paths(&held.spec).any(|path| opened.contains(&path))) {
+        Some((_, held)) => Err(wrong_state(known, reasons::import_disk_held(&context.shown_name(held)))),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn check_delete(state: &State, vm: VmId) -> Result<(), Rejection> {
+    match state.vm_imports.get(&vm) {
+        Some(record) if matches!(record.phase, VmImportPhase::CuttingOver | VmImportPhase::RollingBack) => {
+            let why = reasons::import_record_needed(&record.source, &state.import_name(vm, record));
+            Err(reject(state, vm, record, why))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// An incremental copy is correct only if the disks still equal the previous one, and a half-written disk must not
+/// pass for a snapshot, a backup or a template.
+pub(super) fn check_job(state: &State, job: &Job) -> Result<(), Rejection> {
+    if !conflicts_with_import(job) {
+        return Ok(());
+    }
+    let held = held_vms(state).find(|(vm, known)| involves(job, *vm, &known.spec));
+    held.map_or(Ok(()), |(vm, _)| check_not_held(state, vm))
+}
+
+fn conflicts_with_import(job: &Job) -> bool {
+    // The importer writes in place. Every other overwrite stages a copy.
+    let stages_copy = |step: &JobStep| matches!(step, JobStep::Make { then: StepEffect::Stage, .. });
+    matches!(job.kind, JobKind::Snapshot | JobKind::Restore | JobKind::LiveRestore | JobKind::Template)
+        || job.steps.iter().any(stages_copy)
+}
+
+fn involves(job: &Job, vm: VmId, spec: &VmSpec) -> bool {
+    job.vm == Some(vm) || writable_paths(spec).filter_map(DiskId::of_path).any(|disk| job.locks.contains(&disk))
+}
+
+fn held_vms(state: &State) -> impl Iterator<Item = (VmId, &Vm)> {
+    let held = state.vm_imports.iter().filter(|(_, record)| record.phase.is_held());
+    held.filter_map(|(vm, _)| Some((*vm, state.vms.get(vm)?)))
+}
+
+fn writable_paths(spec: &VmSpec) -> impl Iterator<Item = &str> {
+    spec.volumes().filter(|volume| !volume.read_only).map(|volume| volume.path)
+}
+
+/// The source does not go back in time with a restored site, so the newest records apply. They stay even without their
+/// VM, which the import of a storage domain can bring back. Even the newest record may predate a cutover, so the
+/// importer is told not to trust the progress of a held VM.
+pub(super) fn after_site_restore(state: &State, newest: &State) -> Vec<Event> {
+    let changed = |vm: VmId| -> Option<Event> {
+        let known = state.vm_imports.get(&vm);
+        let mut record = match (newest.vm_imports.get(&vm), known) {
+            (Some(record), _) => record.clone(),
+            (None, Some(known)) if newest.vms.contains(&vm) => {
+                return Some(VmImportRemoved { vm, name: known.name.clone(), phase: known.phase }.into());
+            }
+            // The VM was deleted later, perhaps after a rollback.
+            (None, Some(known)) if !known.phase.is_held() => {
+                VmImportRecord { phase: VmImportPhase::RollingBack, revision: known.revision + 1, ..known.clone() }
+            }
+            (None, known) => known?.clone(),
+        };
+        if record.phase.is_held() && !record.progress.starts_with(VmImportRecord::RESTORED_PREFIX) {
+            record.progress.insert_str(0, VmImportRecord::RESTORED_PREFIX);
+            record.revision += 1;
+        }
+        if known == Some(&record) { None } else { Some(VmImportChanged { vm, record }.into()) }
+    };
+    let vms: BTreeSet<VmId> = state.vm_imports.iter().chain(newest.vm_imports.iter()).map(|(vm, _)| *vm).collect();
+    vms.into_iter().filter_map(changed).collect()
+}
