@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hostd_api::write::WriteResponse;
@@ -14,14 +14,15 @@ use crate::collection::Collection;
 use crate::fault::shortened;
 use crate::input::Input;
 use crate::listing::Query;
+use crate::resources::ZERO_ID;
 use crate::site::decode;
 use crate::wire::Tree;
-use crate::{Fault, ROOT, Result, Site};
+use crate::{Fault, ROOT, Result, Site, aliases, stored};
 
 /// How long a request waits for a job whose object shows that it is locked. Most failures come early.
 pub(crate) const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// The same for a job whose progress clients cannot poll.
-const LONG_WAIT: Duration = Duration::from_secs(6 * 3600);
+pub(crate) const LONG_WAIT: Duration = Duration::from_secs(6 * 3600);
 
 #[derive(Clone)]
 pub(crate) struct Call {
@@ -35,6 +36,22 @@ pub(crate) struct Call {
     /// What the unread part of the input may repeat.
     pub(crate) expected: Arc<Value>,
     pub(crate) query: Arc<Query>,
+    pub(crate) identity: Arc<Identity>,
+}
+
+/// What a write does to the id of its item.
+#[derive(Default)]
+pub(crate) struct Identity {
+    /// The `id` of a `POST`. It becomes an alias unless the handler reads it.
+    pub(crate) requested: Option<String>,
+    is_checked: OnceLock<()>,
+    pub(crate) moved_to: OnceLock<String>,
+}
+
+impl Identity {
+    pub(crate) fn requesting(id: Option<String>) -> Arc<Identity> {
+        Arc::new(Identity { requested: id, ..Identity::default() })
+    }
 }
 
 impl Deref for Call {
@@ -59,8 +76,8 @@ impl Call {
     pub(crate) fn new(site: &Arc<Site>, path: &str, parent: Arc<Value>) -> Result<Call> {
         let why = || format!("Quorate does not support {ROOT}/{}; the manual lists the routes", shortened(path));
         let collection = Collection::find(path).ok_or_else(|| Fault::new(404, why()))?;
-        let (item, input, expected, query) = Default::default();
-        Ok(Call { site: site.clone(), collection, parent, item, input, expected, query })
+        let (item, input, expected, query, identity) = Default::default();
+        Ok(Call { site: site.clone(), collection, parent, item, input, expected, query, identity })
     }
 
     /// The collection `name` below `item`.
@@ -75,25 +92,16 @@ impl Call {
     /// For the handler of another collection, which gets one element of the input. That may repeat `item`.
     pub(crate) fn part(&self, path: &str, item: Value) -> Call {
         let item = Arc::new(item);
-        Call { input: self.input.part(path), expected: item.clone(), item, ..self.clone() }
+        Call { input: self.input.part(path), expected: item.clone(), item, identity: Arc::default(), ..self.clone() }
     }
 
     async fn completed(&self, mut items: Vec<Value>) -> Result<Vec<Value>> {
         let name = self.collection.path.rsplit('/').next().unwrap_or_default();
         let base = format!("{}/{name}", self.parent["href"].as_str().unwrap_or(ROOT));
-        let paths = self.collection.annotated;
-        let annotations = if paths.is_empty() { Arc::default() } else { self.site_annotations().await? };
         for item in items.iter_mut().filter(|item| item["_stub"].is_null()) {
             *item = self.collection.complete(&base, item.take());
-            for path in paths {
-                match annotations.get(&annotation_key(item.id(), path)) {
-                    Some(value) => item.set(path, value.as_str()),
-                    None if ["description", "comment"].contains(path) && item[path].is_null() => item.set(path, ""),
-                    None => {}
-                }
-            }
         }
-        Ok(items)
+        stored::show(self, &mut items).await.map(|()| items)
     }
 
     pub(crate) async fn items(&self) -> Result<Vec<Value>> {
@@ -109,7 +117,38 @@ impl Call {
             None => self.items().await?,
         };
         // `/v1` also accepts names, and prefers them.
-        found.into_iter().find(|item| item.id() == id).ok_or_else(|| Fault::not_found(self.collection.singular, id))
+        let found = found.into_iter().find(|item| item.id().eq_ignore_ascii_case(id) || item["_native_id"] == id);
+        found.ok_or_else(|| Fault::not_found(self.collection.singular, id))
+    }
+
+    /// Whether the caller sees an object of this type, below any parent.
+    pub(crate) async fn exists(&self, type_name: &str, id: &str) -> Result<bool> {
+        let mut names = Collection::home(type_name).map_or(type_name, |home| &home.path).split("/*/");
+        let mut calls = vec![Call::new(self, names.next().unwrap_or(type_name), Arc::default())?];
+        for name in names.collect::<Vec<_>>() {
+            for call in std::mem::take(&mut calls) {
+                for item in call.items().await? {
+                    calls.push(call.child(Arc::new(item), name)?);
+                }
+            }
+        }
+        for call in calls {
+            match call.find_item(id).await {
+                Err(Fault { status: 404, .. }) => {}
+                found => return found.map(|_| true),
+            }
+        }
+        Ok(false)
+    }
+
+    /// For a rename that changes an id which is derived from the name. The client's id becomes an alias.
+    pub(crate) fn moved_to(&self, id: &str) {
+        self.identity.moved_to.get_or_init(|| id.to_owned());
+    }
+
+    /// The `id` of a `POST`, if the handler has not read it.
+    pub(crate) fn requested_alias(&self) -> Option<&str> {
+        self.identity.requested.as_deref().filter(|_| self.input.has("id"))
     }
 
     /// The items of a top-level collection by id.
@@ -202,6 +241,9 @@ impl Call {
     /// Every write goes through here, so a request with an unsupported element changes nothing.
     pub(crate) async fn write_raw(&self, method: &str, path: &str, body: Value) -> Result<Vec<u8>> {
         self.finish_input()?;
+        if let Some(alias) = self.requested_alias().filter(|_| self.identity.is_checked.set(()).is_ok()) {
+            aliases::record(self, self.collection.singular, ZERO_ID, alias, true).await?;
+        }
         self.send(method, path, Some(without_nulls(body))).await
     }
 
@@ -265,7 +307,7 @@ pub(crate) fn is_blank(body: &Value) -> bool {
 }
 
 /// An object that has only absent values is absent too.
-fn without_nulls(body: Value) -> Value {
+pub(crate) fn without_nulls(body: Value) -> Value {
     match body {
         Value::Object(members) => {
             let present = members.into_iter().filter(|(_, value)| !is_blank(value));

@@ -45,8 +45,6 @@ pub(crate) struct Collection {
     pub(crate) fields: Fields,
     /// Elements with the same value in every item. A request may repeat them.
     pub(crate) constants: Value,
-    /// Descriptive elements that Quorate's object lacks. They are kept as annotations of the site.
-    pub(crate) annotated: &'static [&'static str],
     /// Elements that `update` gets even if they have their current value.
     pub(crate) always_read: &'static [&'static str],
     /// The last path segments of the collections below an item.
@@ -73,6 +71,11 @@ impl Collection {
         COLLECTIONS.binary_search_by(|it| it.path.as_str().cmp(path)).ok().map(|index| &COLLECTIONS[index])
     }
 
+    /// The collection of a type that is nearest to the root. Others select or assign its items.
+    pub(crate) fn home(singular: &str) -> Option<&'static Collection> {
+        COLLECTIONS.iter().filter(|it| it.singular == singular).min_by_key(|it| it.path.matches('/').count())
+    }
+
     pub(crate) fn new(path: &str, singular: &'static str, list: impl IntoHandler<Vec<Value>>) -> Collection {
         Collection {
             path: path.to_owned(),
@@ -85,7 +88,6 @@ impl Collection {
             actions: Vec::new(),
             fields: &[],
             constants: json!({}),
-            annotated: &[],
             always_read: &[],
             children: Vec::new(),
         }
@@ -125,15 +127,15 @@ impl Collection {
         Collection { constants, ..self }
     }
 
-    pub(crate) fn annotated(self, annotated: &'static [&'static str]) -> Collection {
-        Collection { annotated, ..self }
-    }
-
     pub(crate) fn always_read(self, always_read: &'static [&'static str]) -> Collection {
         Collection { always_read, ..self }
     }
 
     pub(crate) fn plural(&self) -> String {
+        // The misspelling is in oVirt's schema, and so in the SDKs.
+        if self.singular == "operating_system" {
+            return "operation_systems".to_owned();
+        }
         self.singular.strip_suffix("cy").map_or(format!("{}s", self.singular), |stem| format!("{stem}cies"))
     }
 

@@ -6,13 +6,14 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use serde_json::{Value, json};
 
-use crate::call::{Call, annotation_key, with_prefix};
+use crate::call::{Call, Identity};
 use crate::collection::{Collection, Handler};
 use crate::input::Input;
 use crate::listing::{self, Query};
 use crate::request::Url;
+use crate::stored::{self, Requested};
 use crate::wire::{self, Tree};
-use crate::{Fault, Format, Request, Result, Site, follow, resources};
+use crate::{Fault, Format, Request, Result, Site, aliases, resources};
 
 const VIEWER_FILE: &str = "application/x-virt-viewer";
 
@@ -61,7 +62,7 @@ enum Route {
     Action(&'static Collection, &'static Handler<Value>),
 }
 
-fn pattern(segments: &[String]) -> String {
+pub(crate) fn pattern(segments: &[String]) -> String {
     segments.iter().step_by(2).map(String::as_str).collect::<Vec<_>>().join("/*/")
 }
 
@@ -96,16 +97,25 @@ pub(crate) async fn locate(site: &Arc<Site>, segments: &[String]) -> Result<Call
     Ok(call)
 }
 
-async fn respond(site: &Arc<Site>, request: &Request, url: Url) -> Result<Reply> {
+async fn respond(site: &Arc<Site>, request: &Request, mut url: Url) -> Result<Reply> {
+    let aliases = site.aliases().await?;
+    aliases.to_native.segments(&mut url.segments);
+    let type_name = Route::of(&url.segments).map_or("", |route| route.collection().singular);
+    url.parameters.values_mut().for_each(|value| *value = aliases.to_native.text(type_name, value));
     let (format, segments) = (request.format(), &url.segments[..]);
     let method = if request.method == "HEAD" { "GET" } else { &request.method };
     let unsupported = |status| {
         let path = crate::fault::shortened(&pattern(segments));
         Fault::new(status, format!("Quorate does not support {method} on `{path}`; the manual lists the routes"))
     };
-    let document = |status, name, tree: &Value| Ok(Reply::new(status, format, format.document(name, tree)));
+    let document = |status, name, tree| document(site, format, status, name, tree);
+    let input = |root| -> Result<Input> {
+        let mut tree = wire::parse(&request.body, root)?;
+        aliases.to_native.tree(root, &mut tree);
+        Ok(input(tree, &url, root))
+    };
     if segments.is_empty() && method == "GET" {
-        return document(200, "api", &resources::root::describe(site).await?);
+        return document(200, "api", resources::root::describe(site).await?).await;
     }
     // Not 404, which a client would take for "already deleted" or "none".
     let route = Route::of(segments).ok_or_else(|| unsupported(501))?;
@@ -117,95 +127,110 @@ async fn respond(site: &Arc<Site>, request: &Request, url: Url) -> Result<Reply>
     let name = collection.singular;
     match (method, route) {
         ("GET", Route::List(_)) => {
-            let query = Arc::new(Query::parse(&url, collection)?);
+            let query = Arc::new(Query::parse(&url, collection, site.environment.now)?);
             let mut call = locate(site, segments).await?;
             call.query = query;
             listing::reply(call, format).await
         }
         ("GET", Route::Item(_)) => {
-            let (query, call) = (Query::parse(&url, collection)?, locate(site, segments).await?);
+            let (query, call) = (Query::parse(&url, collection, site.environment.now)?, locate(site, segments).await?);
             if name == "graphics_console" && request.accept.contains(VIEWER_FILE) {
                 let file = resources::consoles::viewer_file(&call)?;
                 return Ok(Reply { media_type: VIEWER_FILE, ..Reply::new(200, format, file) });
             }
-            document(200, name, &follow::expand(Value::clone(&call.item), site, &query.follow).await?)
+            document(200, name, listing::expanded(&call, Value::clone(&call.item), &query).await?).await
         }
         ("POST", Route::List(Collection { add: Some(add), .. })) => {
             let mut call = locate(site, segments).await?;
-            call.input = input(request, &url, name)?;
-            // Go's client names the VM that it adds to.
-            let owner = json!({"vm": (segments[0] == "vms").then_some(&*call.parent)});
-            let annotated = expect(&mut call, collection.constants.clone().merged(owner))?;
-            let id = add(call.clone()).await?;
-            annotate(&call, &id, annotated).await?;
-            // The parent is read again, because some lists are part of it.
-            document(201, name, &locate(site, segments).await?.find_item(&id).await?)
+            call.input = input(name)?;
+            // A device's alias would outlive its VM, and fill the site's annotations.
+            let id = wire::parse(&request.body, name)?.id().parse::<uuid::Uuid>().ok();
+            let id = id.filter(|_| segments.len() == 1 || !["vms", "templates"].contains(&&*segments[0]));
+            call.identity = Identity::requesting(id.map(|id| id.to_string()));
+            document(201, name, create(call, add, segments).await?).await
         }
         ("PUT", Route::Item(Collection { update: Some(update), .. })) => {
             let mut call = locate(site, segments).await?;
-            call.input = input(request, &url, name)?;
-            let current = Value::clone(&call.item);
-            let mut droppable = current.clone();
-            droppable
-                .as_object_mut()
-                .into_iter()
-                .for_each(|it| it.retain(|name, _| !collection.always_read.contains(&&**name)));
-            call.input.drop_unchanged(&droppable);
-            let annotated = expect(&mut call, current)?;
-            update(call.clone()).await?;
-            annotate(&call, call.item.id(), annotated).await?;
-            document(200, name, &locate(site, segments).await?.item)
+            call.input = input(name)?;
+            document(200, name, change(call, update, segments).await?).await
         }
         ("DELETE", Route::Item(Collection { remove: Some(remove), .. })) => {
             let mut call = locate(site, segments).await?;
-            call.input = input(request, &url, "action")?;
+            call.input = input("action")?;
             remove(call.clone()).await?;
-            if !collection.annotated.is_empty() {
-                forget(&call).await?;
-            }
-            document(200, "action", &complete)
+            stored::forget(&call).await?;
+            document(200, "action", complete).await
         }
         ("POST", Route::Action(_, action)) => {
             let mut call = locate(site, &segments[..segments.len() - 1]).await?;
-            call.input = input(request, &url, "action")?;
+            call.input = input("action")?;
             let result = action(call.clone()).await?;
             call.finish_input()?;
-            document(200, "action", &complete.merged(result))
+            document(200, "action", complete.merged(result)).await
         }
         _ => Err(unsupported(405)),
     }
 }
 
-fn input(request: &Request, url: &Url, root: &str) -> Result<Input> {
-    let mut tree = wire::parse(&request.body, root)?;
+async fn document(site: &Site, format: Format, status: u16, name: &'static str, mut tree: Value) -> Result<Reply> {
+    site.aliases().await?.to_shown.tree(name, &mut tree);
+    Ok(Reply::new(status, format, format.document(name, &tree)))
+}
+
+fn input(mut tree: Value, url: &Url, root: &str) -> Input {
     for (name, value) in &url.parameters {
         // As in oVirt, a flag without a value is true.
         tree[format!("?{name}")] = if value.is_empty() { "true" } else { value }.into();
     }
-    let input = Input::new(tree);
+    let input = Input::of_type(root, tree);
     input.accept_hints(&["?async", "async", "?correlation_id", "?filter", "filter", "?all_content"]);
-    Ok(input)
+    input
 }
 
-/// Sets what the handler may leave unread. Returns the annotated elements of the input.
-fn expect(call: &mut Call, mut expected: Value) -> Result<Vec<(&'static str, String)>> {
-    let paths = call.collection.annotated.iter().copied();
-    let annotated: Vec<_> = paths.filter_map(|path| Some((path, call.input.peek(path).scalar()?))).collect();
-    for (path, value) in &annotated {
-        resources::check_annotation(&call.input, path, value)?;
-        expected.set(path, value.as_str());
+/// Returns the new item of the collection at `segments`.
+async fn create(mut call: Call, add: &Handler<String>, segments: &[String]) -> Result<Value> {
+    let (name, id) = (call.collection.singular, call.identity.requested.as_ref().map(|_| call.input.peek("id")));
+    // Go's client names the VM that it adds to.
+    let known = json!({"id": id, "vm": (segments[0] == "vms").then_some(&*call.parent)});
+    call.expected = Arc::new(call.collection.constants.clone().merged(known));
+    let requested = Requested::read(&call.input, name)?;
+    requested.check_creation(&call).await?;
+    let id = add(call.clone()).await?;
+    let incomplete = |it: Fault| Fault { detail: format!("{name} {id} was created, but: {}", it.detail), ..it };
+    if let Some(alias) = call.requested_alias() {
+        aliases::record(&call, name, &id, alias, false).await.map_err(incomplete)?;
     }
-    call.expected = Arc::new(expected);
-    Ok(annotated)
+    store(&call, &requested, &[segments, std::slice::from_ref(&id)].concat()).await.map_err(incomplete)
 }
 
-async fn annotate(call: &Call, id: &str, values: Vec<(&'static str, String)>) -> Result {
-    call.annotate_site(values.into_iter().map(|(path, value)| (annotation_key(id, path), value)).collect()).await
+/// Returns the changed item.
+async fn change(mut call: Call, update: &Handler<()>, segments: &[String]) -> Result<Value> {
+    let requested = Requested::read(&call.input, call.collection.singular)?;
+    let mut droppable = Value::clone(&call.item);
+    if let Some(members) = droppable.as_object_mut() {
+        members.retain(|name, _| !call.collection.always_read.contains(&&**name));
+    }
+    call.input.drop_unchanged(&droppable);
+    call.expected = call.item.clone();
+    requested.write(&call, true).await?;
+    update(call.clone()).await?;
+    let mut segments = segments.to_vec();
+    if let Some(id) = call.identity.moved_to.get().filter(|id| *id != call.item.id()) {
+        aliases::follow_rename(&call, id).await?;
+        segments.pop();
+        segments.push(id.clone());
+    }
+    store(&call, &requested, &segments).await
 }
 
-/// A user who may delete the object but not annotate the site leaves the annotations behind.
-async fn forget(call: &Call) -> Result {
-    let (all, prefix) = (call.site_annotations().await?, annotation_key(call.item.id(), ""));
-    let removed = with_prefix(&all, &prefix).map(|(path, _)| (format!("{prefix}{path}"), "")).collect();
-    crate::site::if_visible(call.annotate_site(removed).await).map(drop)
+/// Writes the stored elements after the handler, and returns the item at `segments`.
+async fn store(call: &Call, requested: &Requested, segments: &[String]) -> Result<Value> {
+    // A handler that had nothing to write has not checked the input.
+    call.finish_input()?;
+    // The parent is read again, because some lists are part of it.
+    let mut located = locate(call, segments).await?;
+    if requested.write(&located, false).await? {
+        located = locate(call, segments).await?;
+    }
+    Ok(Value::clone(&located.item))
 }

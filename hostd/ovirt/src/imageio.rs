@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use hostd_api::storage::DiskExtents;
+use hostd_api::storage::{BlockChecksum, DiskExtents};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use statemachine::State;
 use statemachine::state::AnnotatedObject;
 
-use crate::resources::transfers::{Direction, Transfer};
+use crate::resources::transfers::{Direction, Source, Transfer};
+use crate::site::encoded;
 use crate::{Fault, Result, Site, parse_form};
 
 pub struct Request {
@@ -70,11 +71,25 @@ async fn step(site: &Site, transfer: &Transfer, request: &Request) -> Result<Tra
             json!({"features": ["extents", "zero", "flush"], "max_readers": 1, "max_writers": 1}),
         )),
         ("OPTIONS", "", _) => {
-            Ok(TransferAction::Respond(json!({"features": ["extents"], "max_readers": 8, "max_writers": 1})))
+            let features = if has_checksum(transfer) { &["checksum", "extents"][..] } else { &["extents"] };
+            Ok(TransferAction::Respond(json!({"features": features, "max_readers": 8, "max_writers": 1})))
         }
         ("GET", "extents", _) => extents(site, transfer, &request.query).await.map(TransferAction::Respond),
+        ("GET", "checksum/algorithms", _) => {
+            Ok(TransferAction::Respond(json!({"algorithms": BlockChecksum::ALGORITHMS})))
+        }
+        ("GET", "checksum", Direction::Download { source, etag }) if has_checksum(transfer) => {
+            let given = parse_form(&request.query).filter(|(name, _)| ["algorithm", "block_size"].contains(&&**name));
+            let given = given.map(|(name, value)| format!("{name}={}", encoded(&value)));
+            let query: Vec<_> = given.chain(source.snapshot.map(|id| format!("snapshot={id}"))).collect();
+            let checksum = site.read(&format!("{disk}/checksum?{}", query.join("&"))).await?;
+            read_extents(site, transfer, Source { since: None, ..*source }, etag).await?;
+            Ok(TransferAction::Respond(checksum))
+        }
+        ("GET", "checksum", _) => Err(Fault::new(404, "only a raw download that is not shallow has a checksum")),
         ("GET" | "HEAD", "", Direction::Download { source, etag }) => {
-            Ok(TransferAction::Read { path: format!("{disk}/content?{}", source.query(false)), etag: etag.clone() })
+            let resource = if transfer.options.is_cow { "qcow2" } else { "content" };
+            Ok(TransferAction::Read { path: format!("{disk}/{resource}?{}", source.query(false)), etag: etag.clone() })
         }
         ("PUT", "", Direction::Upload { job }) => {
             let length = request.content_length.ok_or_else(|| Fault::bad_request("Content-Length is required"))?;
@@ -96,14 +111,18 @@ async fn step(site: &Site, transfer: &Transfer, request: &Request) -> Result<Tra
             Ok(TransferAction::Respond(Value::Null))
         }
         (_, "", _) => Err(Fault::new(403, "the direction of the transfer does not allow this method")),
-        _ => Err(Fault::new(404, "Quorate supports only the image and its `extents`")),
+        _ => Err(Fault::new(404, "Quorate supports only the image, its `extents` and its `checksum`")),
     }
+}
+
+fn has_checksum(transfer: &Transfer) -> bool {
+    !transfer.options.is_cow && !transfer.options.is_shallow
 }
 
 fn check_range(transfer: &Transfer, start: u64, length: u64) -> Result {
     match start.saturating_add(length) <= transfer.bytes {
         true => Ok(()),
-        false => Err(Fault::new(416, format!("the range exceeds the disk's {} bytes", transfer.bytes))),
+        false => Err(Fault::new(416, format!("the range exceeds the image's {} bytes", transfer.bytes))),
     }
 }
 
@@ -113,21 +132,33 @@ async fn extents(site: &Site, transfer: &Transfer, query: &str) -> Result<Value>
         Some("dirty") => true,
         Some(_) => return Err(Fault::bad_request("`context` must be `zero` or `dirty`")),
     };
+    let (is_cow, is_shallow) = (transfer.options.is_cow, transfer.options.is_shallow);
     let (source, etag) = match &transfer.direction {
-        Direction::Download { source, etag } if !is_dirty || source.since.is_some() => (source, etag),
+        Direction::Download { source, etag } if !is_cow && (!is_dirty || source.since.is_some() && !is_shallow) => {
+            (Source { since: source.since.filter(|_| is_dirty || is_shallow), ..*source }, etag)
+        }
         _ if is_dirty => return Err(Fault::new(404, "only an incremental backup has dirty extents")),
         // Clients learn the size from this. `zero: false` promises nothing.
         _ => return Ok(json!([{"start": 0, "length": transfer.bytes, "zero": false, "hole": false}])),
     };
-    let found: DiskExtents = site.read(&format!("disks/{}/extents?{}", transfer.disk, source.query(is_dirty))).await?;
-    if found.etag != *etag {
-        return Err(Fault::conflict("the disk has changed since the transfer began; start a new transfer"));
-    }
-    let extents = found.extents.iter().map(|it| match is_dirty {
-        true => json!({"start": it.start, "length": it.length, "zero": it.zero, "dirty": it.dirty}),
-        false => json!({"start": it.start, "length": it.length, "zero": it.zero, "hole": false}),
+    let found = read_extents(site, transfer, source, etag).await?;
+    let extents = found.extents.iter().map(|it| {
+        // A client leaves a hole unallocated, so that its backing file shows through.
+        let is_hole = source.since.is_some() && !it.dirty;
+        match is_dirty {
+            true => json!({"start": it.start, "length": it.length, "zero": it.zero, "dirty": it.dirty}),
+            false => json!({"start": it.start, "length": it.length, "zero": it.zero || is_hole, "hole": is_hole}),
+        }
     });
     Ok(extents.collect())
+}
+
+async fn read_extents(site: &Site, transfer: &Transfer, source: Source, etag: &str) -> Result<DiskExtents> {
+    let found: DiskExtents = site.read(&format!("disks/{}/extents?{}", transfer.disk, source.query(true))).await?;
+    match found.etag == etag {
+        true => Ok(found),
+        false => Err(Fault::conflict("the disk has changed since the transfer began; start a new transfer")),
+    }
 }
 
 #[doc(hidden)]

@@ -7,26 +7,47 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde_json::Value;
 
 use crate::fault::shortened;
+use crate::model::{self, ObjectType, Treatment};
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
 /// Clients send these back with an object that they have read.
-const LINKS: [&str; 3] = ["href", "link", "actions"];
+pub(crate) const LINKS: [&str; 3] = ["href", "link", "actions"];
 
 #[derive(Clone, Default)]
 pub(crate) struct Input {
     tree: Arc<Mutex<Value>>,
     /// The JSON pointer of the part that this value reads.
     prefix: String,
+    /// The type of the whole tree, whose rows decide about unread elements.
+    object_type: Option<&'static ObjectType>,
 }
 
 impl Input {
     pub(crate) fn new(tree: Value) -> Input {
-        Input { tree: Arc::new(Mutex::new(tree)), prefix: String::new() }
+        Input { tree: Arc::new(Mutex::new(tree)), prefix: String::new(), object_type: None }
+    }
+
+    pub(crate) fn of_type(type_name: &str, tree: Value) -> Input {
+        Input { object_type: ObjectType::find(type_name), ..Input::new(tree) }
+    }
+
+    /// Adds the elements of `defaults` that the request does not have.
+    pub(crate) fn add_defaults(&self, defaults: Value) {
+        fn fill(tree: &mut Value, defaults: Value) {
+            match (tree, defaults) {
+                (Value::Object(members), Value::Object(defaults)) => {
+                    defaults.into_iter().for_each(|(name, it)| fill(members.entry(name).or_insert(Value::Null), it));
+                }
+                (absent @ Value::Null, defaults) => *absent = defaults,
+                _ => {}
+            }
+        }
+        self.with(|tree| fill(tree, defaults));
     }
 
     pub(crate) fn part(&self, path: &str) -> Input {
-        Input { tree: self.tree.clone(), prefix: format!("{}/{path}", self.prefix) }
+        Input { prefix: format!("{}/{path}", self.prefix), ..self.clone() }
     }
 
     fn with<T>(&self, read: impl FnOnce(&mut Value) -> T) -> T {
@@ -45,6 +66,11 @@ impl Input {
     /// Consumes an element with all that it contains.
     pub(crate) fn take(&self, path: &str) -> Value {
         self.part(path).with(Value::take)
+    }
+
+    /// Consumes all that is left, for a handler that passes it on in another request.
+    pub(crate) fn take_all(&self) -> Value {
+        self.with(Value::take)
     }
 
     /// Consumes elements that cannot change the result. docs/reference/ovirt-api.md lists them.
@@ -127,9 +153,48 @@ impl Input {
         });
     }
 
+    /// The unread elements of this part that the handler had to read, and the paths of the unknown ones.
+    fn unread(&self, current: &Value) -> Result<(Value, Vec<String>)> {
+        let Some(object_type) = self.object_type else { return Ok((self.with(|tree| tree.clone()), Vec::new())) };
+        let tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut fault, mut unknown) = (None, Vec::new());
+        let rest = object_type.filter(&tree, &mut |element| {
+            let pointer = format!("/{}", element.path);
+            let Some(own) = pointer.strip_prefix(&self.prefix).filter(|it| it.starts_with('/')) else { return true };
+            let (value, known) = (element.value, current.pointer(own).unwrap_or(&Value::Null));
+            let Some(row) = element.row else {
+                // The table has no rows for parameters and for the members of actions.
+                let is_member =
+                    element.path.starts_with('?') || object_type.name == "action" && !element.path.contains('/');
+                unknown.extend((!is_member).then(|| own.to_owned()));
+                return true;
+            };
+            let (name, differs) = (name_of(&pointer), difference(value, known, true).is_some());
+            let why = match row.treatment {
+                Treatment::Rejected(reason) if differs && !row.is_neutral(value) => {
+                    Some(format!("Quorate does not support {name}: {reason}"))
+                }
+                Treatment::Link if differs && !model::is_empty(value) && !is_as_read(value) => {
+                    Some(format!("{name} is a collection; omit it, and send each item to its own route"))
+                }
+                Treatment::Applied(_) => emptied_list(value, known)
+                    .map(|it| format!("{} cannot be emptied; omit it", name_of(&format!("{pointer}{it}")))),
+                _ => None,
+            };
+            fault = fault.take().or(why);
+            matches!(row.treatment, Treatment::Applied(_) | Treatment::Part(_))
+        });
+        let rest = rest.pointer(&self.prefix).cloned().unwrap_or_default();
+        fault.map_or(Ok((rest, unknown)), |why| Err(Fault::bad_request(why)))
+    }
+
     /// Fails for an unread element, unless it requests what `current` has anyway.
     pub(crate) fn finish(&self, current: &Value) -> Result {
-        let Some(path) = self.with(|tree| difference(tree, current, false)) else { return Ok(()) };
+        let (unread, unknown) = self.unread(current)?;
+        let Some(path) = difference(&unread, current, false) else { return Ok(()) };
+        if let Some(path) = unknown.iter().find(|it| format!("{path}/").starts_with(&format!("{it}/"))) {
+            return Err(self.invalid(&path[1..], "is unknown; correct its name, or omit it"));
+        }
         let next = match current.pointer(&path).and_then(Tree::scalar) {
             Some(value) => format!("; omit it, or use {:?}", shortened(&value)),
             None => "; omit it".to_owned(),
@@ -144,6 +209,28 @@ impl Input {
         }
         Err(Fault::bad_request(format!("Quorate does not support {name} in this request{next}")))
     }
+}
+
+/// Whether a list has only items that `follow` has added.
+fn is_as_read(list: &Value) -> bool {
+    let members = list.as_object().into_iter().flatten().filter(|(name, _)| !LINKS.contains(&name.as_str()));
+    list.is_object() && members.flat_map(|(_, items)| items.elements()).all(|item| item["href"].is_string())
+}
+
+/// The pointer to a list that is empty in `wanted`, but not in `current`.
+fn emptied_list(wanted: &Value, current: &Value) -> Option<String> {
+    let is_literally_empty = |it: &Value| match it {
+        Value::Array(items) => items.is_empty(),
+        Value::Object(members) => members.is_empty(),
+        _ => it.as_str().is_some_and(|text| text.trim().is_empty()),
+    };
+    let has_items = |it: &Value| it.as_array().is_some_and(|items| !items.is_empty());
+    let is_list =
+        has_items(current) || current.as_object().is_some_and(|it| it.len() == 1 && it.values().all(has_items));
+    if is_list && is_literally_empty(wanted) {
+        return Some(String::new());
+    }
+    wanted.as_object()?.iter().find_map(|(name, it)| Some(format!("/{name}{}", emptied_list(it, &current[name])?)))
 }
 
 fn name_of(pointer: &str) -> String {

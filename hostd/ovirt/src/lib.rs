@@ -5,6 +5,7 @@
 //!
 //! - `wire`: XML and JSON, both as one tree. `input`: a request body, of which nothing may be left over.
 //! - `request`, `search`: the URL. `dispatch`, `listing`, `follow`: what all collections have in common.
+//! - [`model`]: the table of elements. `stored`, `aliases`: the values and ids that are kept only for clients.
 //! - `resources`: one file for each kind of object, with its routes. [`imageio`]: the data path of image transfers.
 //!
 //! Start reading at [`handle`], and then at `resources/data_centers.rs`, the smallest complete resource.
@@ -14,6 +15,7 @@
 // For the larger `json!` literals.
 #![recursion_limit = "256"]
 
+mod aliases;
 mod call;
 mod collection;
 mod dispatch;
@@ -24,21 +26,27 @@ pub mod fuzzing;
 pub mod imageio;
 mod input;
 mod listing;
+pub mod model;
 mod request;
 mod resources;
 mod search;
 mod site;
+mod stored;
 mod wire;
 
 #[cfg(test)]
 mod tests;
 
+pub use aliases::alias;
 pub use dispatch::{Reply, handle};
 pub use fault::Fault;
 pub use request::{Request, parse_form};
+pub use resources::plan;
+pub use resources::set_origin_template;
 pub use resources::users::split_user_name;
-pub use site::{Backend, Environment, Site};
-pub use wire::Format;
+pub use site::{Backend, Environment, OvaTask, Site};
+pub use wire::parse_response;
+pub use wire::{Format, Tree};
 
 /// The path of the API.
 pub const ROOT: &str = "/ovirt-engine/api";

@@ -14,6 +14,15 @@ use crate::wire::Tree;
 use crate::{Fault, Format, Reply, Result};
 
 const CHUNK_BYTES: usize = 256 << 10;
+/// The boolean parameters that only some collections have, by the end of their paths.
+const FLAGS: [(&str, &str); 6] = [
+    ("storagedomains/*/vms", "unregistered"),
+    ("storagedomains/*/templates", "unregistered"),
+    ("storagedomains/*/disks", "unregistered"),
+    ("storagedomains/*/files", "refresh"),
+    ("disksnapshots", "include_active"),
+    ("disksnapshots", "include_template"),
+];
 
 /// The parameters of a read.
 #[derive(Default)]
@@ -23,23 +32,35 @@ pub(crate) struct Query {
     pub(crate) max: Option<usize>,
     /// For events: the last index that the client has.
     pub(crate) from: Option<u64>,
+    /// For options: the only version whose values are wanted.
+    pub(crate) version: Option<String>,
     pub(crate) follow: Follow,
+    pub(crate) all_content: bool,
+    /// Those of [`FLAGS`] that are set.
+    pub(crate) flags: Vec<&'static str>,
 }
 
 impl Query {
-    pub(crate) fn parse(url: &Url, collection: &Collection) -> Result<Query> {
+    pub(crate) fn parse(url: &Url, collection: &Collection, now: jiff::Timestamp) -> Result<Query> {
         let given = url.parameters.iter().filter_map(|(name, value)| match (name.as_str(), value.as_str()) {
             ("search" | "max" | "follow" | "from", "") => None,
             (_, value) => Some((format!("?{name}"), if value.is_empty() { "true" } else { value })),
         });
         let input = Input::new(given.collect());
-        input.accept_hints(&["?all_content", "?filter", "?next_run", "?current", "?correlation_id"]);
+        input.accept_hints(&["?filter", "?next_run", "?current", "?correlation_id"]);
+        let mut flags = Vec::new();
+        for (_, name) in FLAGS.into_iter().filter(|(path, _)| collection.path.ends_with(path)) {
+            flags.extend(input.is_set(&format!("?{name}"))?.then_some(name));
+        }
         let query = Query {
-            search: Search::parse(&input.text("?search")?.unwrap_or_default(), collection.fields)?,
+            flags,
+            all_content: input.is_set("?all_content")?,
+            search: Search::parse_for(&input.text("?search")?.unwrap_or_default(), collection, now)?,
             is_case_sensitive: input.is_set("?case_sensitive")?,
             // A negative limit is none.
             max: input.number::<i64>("?max")?.and_then(|max| max.try_into().ok()),
             from: if collection.path == "events" { input.number("?from")? } else { None },
+            version: if collection.path == "options" { input.word("?version")? } else { None },
             follow: Follow::parse(&input.text("?follow")?.unwrap_or_default())?,
         };
         input.finish(&Value::Null).map(|()| query)
@@ -48,6 +69,17 @@ impl Query {
 
 pub(crate) fn stale() -> Fault {
     Fault::new(503, "this host cannot reach the leader, so it cannot tell that the object does not exist; try again")
+}
+
+/// An item with what the parameters add to it.
+pub(crate) async fn expanded(call: &Call, mut item: Value, query: &Query) -> Result<Value> {
+    if let Some(version) = &query.version {
+        crate::resources::system_options::select_version(&mut item, version);
+    }
+    if query.all_content {
+        item = crate::resources::with_configuration(call, item).await?;
+    }
+    follow::expand(item, call, &query.follow).await
 }
 
 /// `None` if the item was deleted after the list was read.
@@ -61,8 +93,11 @@ async fn selected(call: &Call) -> Result<Vec<Value>> {
         let (field, is_descending) = search.order.unwrap_or((Field::Text("name"), false));
         let mut found = Vec::new();
         for listed in items {
-            let item = whole(call, listed.clone()).await?;
-            let Some(item) = item.filter(|item| search.matches(item, *is_case_sensitive)) else { continue };
+            let Some(item) = whole(call, listed.clone()).await? else { continue };
+            let item = crate::search::related::complete(call, item).await?;
+            if !search.matches(&item, *is_case_sensitive) {
+                continue;
+            }
             // Clients take the first result, and both `web` and `Web` may exist.
             let differs_in_case = search.order.is_none() && !search.matches(&item, true);
             found.push(((differs_in_case, field.sort_key(&item)), listed));
@@ -92,7 +127,8 @@ impl Writer {
         while out.len() < CHUNK_BYTES {
             let Some(item) = self.items.next() else { return Ok(out + &self.end.take().unwrap_or_default()) };
             let Some(item) = whole(&self.call, item).await? else { continue };
-            let item = follow::expand(item, &self.call, &self.call.query.follow).await?;
+            let mut item = expanded(&self.call, item, &self.call.query).await?;
+            self.call.aliases().await?.to_shown.tree(self.call.collection.singular, &mut item);
             self.format.list_item(&mut out, self.call.collection.singular, &item, std::mem::take(&mut self.is_first));
         }
         Ok(out)

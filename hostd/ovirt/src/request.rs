@@ -27,7 +27,10 @@ impl Request {
     pub fn lock_name(&self) -> Option<String> {
         let segments = Url::parse(&self.target).ok().filter(|_| !["GET", "HEAD"].contains(&&*self.method))?.segments;
         match &segments[..] {
-            [_, id, part, ..] if ["diskattachments", "nics", "cdroms", "backups", "quotas"].contains(&&**part) => {
+            [_, id, part, ..]
+                if ["diskattachments", "nics", "cdroms", "graphicsconsoles", "numanodes", "backups", "quotas"]
+                    .contains(&&**part) =>
+            {
                 Some(id.clone())
             }
             [collection, id] if collection == "vms" && self.method == "PUT" => Some(id.clone()),

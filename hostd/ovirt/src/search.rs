@@ -2,11 +2,19 @@
 //!
 //! Whatever is not understood is an error. Ansible acts on the first result, so a list that is too long can cost a VM.
 
-use std::cmp::Ordering::{self, Equal, Greater, Less};
+mod dates;
+pub(crate) mod related;
+#[cfg(test)]
+mod tests;
 
+use std::cmp::Ordering::{self, Equal, Greater, Less};
+use std::ops::Range;
+
+use jiff::Timestamp;
 use serde_json::Value;
 use statemachine::reasons;
 
+use crate::collection::Collection;
 use crate::fault::shortened;
 use crate::wire::Tree;
 use crate::{Fault, Result};
@@ -28,6 +36,9 @@ pub(crate) enum Field {
     Number(&'static str),
     /// With the values, separated by spaces. Case and underscores do not matter.
     Choice(&'static str, &'static str),
+    /// A choice whose values are in ascending order.
+    Level(&'static str, &'static str),
+    Time(&'static str),
 }
 
 pub(crate) type Fields = &'static [(&'static str, Field)];
@@ -62,6 +73,8 @@ struct Term {
     field: Option<(&'static str, Field)>,
     accepted: &'static [Ordering],
     value: String,
+    /// What `=` matches in a field that has an order.
+    range: Range<i64>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -92,6 +105,14 @@ fn tokens(mut text: &str) -> Result<Vec<Token<'_>>> {
             let is_end = |it: char| it.is_whitespace() || "=<>!\"'()&|~\u{201c}\u{201d}".contains(it);
             match text.split_at(text.find(is_end).unwrap_or(text.len())) {
                 ("", _) => return Err(invalid(format!("unexpected {first:?}; put such a value in double quotes"))),
+                // Ansible's role `infra` sends `name=HOSTname=`, because its regular expression matches twice.
+                (word, rest)
+                    if word.ends_with("name")
+                        && matches!(tokens.last(), Some(Token::Operator(_)))
+                        && rest.starts_with("= ") =>
+                {
+                    (Token::Word(&text[..=word.len()]), &rest[1..])
+                }
                 (word, rest) => (Token::Word(word), rest),
             }
         };
@@ -101,15 +122,35 @@ fn tokens(mut text: &str) -> Result<Vec<Token<'_>>> {
     Ok(tokens)
 }
 
-/// `Clusters.name`, `cluster.name` and `cluster` are the same field.
-fn field(typed: &str, fields: Fields) -> Result<(&'static str, Field)> {
-    let lower = typed.to_lowercase().replace("s.", ".");
-    let name = lower.strip_suffix(".name").unwrap_or(&lower);
-    let all = || fields.iter().chain(COMMON);
-    all().find(|(known, _)| *known == name).copied().ok_or_else(|| {
-        let names: Vec<_> = all().map(|(name, _)| *name).collect();
-        invalid(format!("unknown field `{}`; use one of: {}", shortened(typed), names.join(", ")))
-    })
+/// What the words of a search mean.
+#[derive(Clone, Copy)]
+struct Vocabulary {
+    fields: [Fields; 2],
+    now: Timestamp,
+}
+
+impl Vocabulary {
+    /// `Clusters.name`, `cluster.name` and `cluster` are the same field.
+    fn field(self, typed: &str) -> Result<(&'static str, Field)> {
+        let lower = typed.to_lowercase().replace("s.", ".");
+        let name = lower.strip_suffix(".name").unwrap_or(&lower);
+        let all = || self.fields.into_iter().flatten().chain(COMMON);
+        all().find(|(known, _)| *known == name).copied().ok_or_else(|| {
+            let names: Vec<_> = all().map(|(name, _)| *name).collect();
+            invalid(format!("unknown field `{}`; use one of: {}", shortened(typed), names.join(", ")))
+        })
+    }
+}
+
+/// A search that is copied from oVirt's portal starts with the kind of its results, as in `Vms: status=up`.
+fn without_prefix<'a>(text: &'a str, collection: &str) -> &'a str {
+    let Some((prefix, rest)) = text.split_once(':') else { return text };
+    let is_own = match prefix.trim().to_lowercase().trim_end_matches('s') {
+        "storage" => collection == "storagedomains",
+        "pool" => collection == "vmpools",
+        kind => collection.strip_suffix('s') == Some(kind),
+    };
+    if is_own { rest } else { text }
 }
 
 fn plain(choice: &str) -> String {
@@ -117,7 +158,17 @@ fn plain(choice: &str) -> String {
 }
 
 impl Search {
+    pub(crate) fn parse_for(text: &str, collection: &Collection, now: Timestamp) -> Result<Search> {
+        let fields = [collection.fields, related::fields(&collection.path)];
+        Search::parse_with(without_prefix(text, &collection.path), Vocabulary { fields, now })
+    }
+
+    #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn parse(text: &str, fields: Fields) -> Result<Search> {
+        Search::parse_with(text, Vocabulary { fields: [fields, &[]], now: Timestamp::UNIX_EPOCH })
+    }
+
+    fn parse_with(text: &str, vocabulary: Vocabulary) -> Result<Search> {
         use Token::Word;
         if text.len() > BYTES_MAX {
             return Err(invalid(reasons::search_too_long(&BYTES_MAX)));
@@ -134,14 +185,14 @@ impl Search {
             [before @ .., Word(by), Word(name), Word(way)]
                 if is(by, "sortby") && (is(way, "asc") || is(way, "desc")) =>
             {
-                (search.order, rest) = (Some((field(name, fields)?.1, is(way, "desc"))), before);
+                (search.order, rest) = (Some((vocabulary.field(name)?.1, is(way, "desc"))), before);
             }
             [before @ .., Word(by), Word(name)] if is(by, "sortby") => {
-                (search.order, rest) = (Some((field(name, fields)?.1, false)), before);
+                (search.order, rest) = (Some((vocabulary.field(name)?.1, false)), before);
             }
             _ => {}
         }
-        Ok(Search { condition: Group::parse(rest, fields)?, ..search })
+        Ok(Search { condition: Group::parse(rest, vocabulary)?, ..search })
     }
 
     pub(crate) fn needs_items(&self) -> bool {
@@ -154,9 +205,15 @@ impl Search {
 
     /// What the field is compared with, so that a list can compute an expensive field only where it matters.
     pub(crate) fn values_of(&self, name: &str) -> Vec<&str> {
-        let terms = self.condition.groups.iter().chain([&self.condition]).flat_map(|group| &group.terms);
-        let terms = terms.filter(|term| term.field.is_some_and(|(field, _)| field == name));
+        let terms =
+            self.condition.all_terms().into_iter().filter(|term| term.field.is_some_and(|(field, _)| field == name));
         terms.map(|term| term.value.as_str()).collect()
+    }
+
+    /// The paths in an item that the search reads.
+    fn paths(&self) -> Vec<&'static str> {
+        let fields = self.condition.all_terms().into_iter().filter_map(|term| Some(term.field?.1));
+        fields.chain(self.order.map(|(field, _)| field)).map(Field::path).collect()
     }
 
     /// The fields and patterns that every result matches.
@@ -175,42 +232,65 @@ impl Group {
         self.terms.len() + self.groups.len()
     }
 
-    fn parse(mut rest: &[Token<'_>], fields: Fields) -> Result<Group> {
+    fn all_terms(&self) -> Vec<&Term> {
+        self.terms.iter().chain(self.groups.iter().flat_map(Group::all_terms)).collect()
+    }
+
+    /// Parts that are joined in the same way are merged, so that [`Search::required`] finds their terms.
+    fn of(parts: Vec<Group>, is_any: bool) -> Group {
+        let mut group = Group { is_any: is_any && parts.len() > 1, ..Group::default() };
+        for part in parts {
+            if part.is_any == group.is_any || part.len() == 1 && part.groups.is_empty() {
+                group.terms.extend(part.terms);
+                group.groups.extend(part.groups);
+            } else {
+                group.groups.push(part);
+            }
+        }
+        group
+    }
+
+    /// As in oVirt, `and` binds tightest, then `or`, and last the implicit `and` between adjacent conditions.
+    fn parse(mut rest: &[Token<'_>], vocabulary: Vocabulary) -> Result<Group> {
+        let (mut adjacent, mut alternatives, mut factors) = (Vec::new(), Vec::new(), Vec::new());
+        let mut is_open = !rest.is_empty();
+        while is_open {
+            let (factor, after) = Group::parse_factor(rest, vocabulary)?;
+            factors.push(factor);
+            let follows = |keyword| matches!(after.first(), Some(Token::Word(word)) if is(word, keyword));
+            let (is_and, is_or) = (follows("and"), follows("or"));
+            if !is_and {
+                alternatives.push(Group::of(std::mem::take(&mut factors), false));
+            }
+            if !is_and && !is_or {
+                adjacent.push(Group::of(std::mem::take(&mut alternatives), true));
+            }
+            (rest, is_open) = (&after[usize::from(is_and || is_or)..], !after.is_empty());
+        }
+        Ok(Group::of(adjacent, false))
+    }
+
+    fn parse_factor<'a, 'b>(tokens: &'a [Token<'b>], vocabulary: Vocabulary) -> Result<(Group, &'a [Token<'b>])> {
         use Token::{Close, Open, Operator, Quoted, Word};
         let is_keyword = |word| ["and", "or", "not", "sortby", "page"].iter().any(|keyword| is(word, keyword));
-        let mut group = Group::default();
-        while !rest.is_empty() {
-            if group.len() > 0 {
-                let is_or = matches!(rest[0], Word(word) if is(word, "or"));
-                if is_or || matches!(rest[0], Word(word) if is(word, "and")) {
-                    rest = &rest[1..];
-                }
-                if std::mem::replace(&mut group.is_any, is_or) != is_or && group.len() > 1 {
-                    return Err(invalid("it mixes `and` and `or`; add parentheses"));
-                }
+        let (term, rest) = match tokens {
+            [Word(_), Operator(_), Word(word), _, ..] | [Word(word), ..] if is_keyword(word) => {
+                return Err(invalid(format!("unexpected `{word}`")));
             }
-            rest = match rest {
-                [Word(_), Operator(_), Word(word), _, ..] | [Word(word), ..] if is_keyword(word) => {
-                    return Err(invalid(format!("unexpected `{word}`")));
-                }
-                [Open, inner @ ..] => {
-                    let end = inner.iter().position(|token| *token == Close).filter(|end| *end > 0);
-                    let end = end.ok_or_else(|| invalid("parentheses are empty, nested or not closed"))?;
-                    group.groups.push(Group::parse(&inner[..end], fields)?);
-                    &inner[end + 1..]
-                }
-                [Word(name), Operator(accepted), Word(value) | Quoted(value), rest @ ..] => {
-                    group.terms.push(Term::new(field(name, fields)?, accepted, value)?);
-                    rest
-                }
-                [Word(text) | Quoted(text), rest @ ..] if !text.is_empty() && !text.contains(':') => {
-                    group.terms.push(Term { field: None, accepted: &[Equal], value: format!("*{text}*") });
-                    rest
-                }
-                _ => return Err(invalid("expected FIELD=VALUE")),
-            };
-        }
-        Ok(group)
+            [Open, inner @ ..] => {
+                let end = inner.iter().position(|token| *token == Close).filter(|end| *end > 0);
+                let end = end.ok_or_else(|| invalid("parentheses are empty, nested or not closed"))?;
+                return Ok((Group::parse(&inner[..end], vocabulary)?, &inner[end + 1..]));
+            }
+            [Word(name), Operator(accepted), Word(value) | Quoted(value), rest @ ..] => {
+                (Term::new(vocabulary.field(name)?, accepted, value, vocabulary.now)?, rest)
+            }
+            [Word(text) | Quoted(text), rest @ ..] if !text.is_empty() && !text.contains(':') => {
+                (Term { field: None, accepted: &[Equal], value: format!("*{text}*"), range: 0..0 }, rest)
+            }
+            _ => return Err(invalid("expected FIELD=VALUE")),
+        };
+        Ok((Group { terms: vec![term], ..Group::default() }, rest))
     }
 
     fn holds(&self, item: &Value, is_case_sensitive: bool) -> bool {
@@ -220,25 +300,55 @@ impl Group {
     }
 }
 
+fn position(values: &str, value: &str) -> Option<i64> {
+    values.split(' ').position(|known| plain(known) == plain(value)).map(|index| index as i64)
+}
+
 impl Field {
+    fn path(self) -> &'static str {
+        let (Field::Text(path)
+        | Field::Number(path)
+        | Field::Time(path)
+        | Field::Choice(path, _)
+        | Field::Level(path, _)) = self;
+        path
+    }
+
+    fn number(self, item: &Value) -> Option<i64> {
+        let value = item.at(self.path());
+        match self {
+            Field::Time(_) => value.time_ms(),
+            Field::Level(_, values) => position(values, value.as_str()?),
+            _ => value.as_i64(),
+        }
+    }
+
     pub(crate) fn sort_key(self, item: &Value) -> (i64, String) {
-        let (Field::Text(path) | Field::Number(path) | Field::Choice(path, _)) = self;
-        (item.at(path).as_i64().unwrap_or(0), item.text(path).to_lowercase())
+        (self.number(item).unwrap_or(0), item.text(self.path()).to_lowercase())
     }
 }
 
 impl Term {
-    fn new((name, field): (&'static str, Field), accepted: &'static [Ordering], value: &str) -> Result<Term> {
-        match field {
-            Field::Number(_) if value.parse::<i64>().is_err() => Err(invalid(format!("`{name}` needs a whole number"))),
+    fn new(
+        (name, field): (&'static str, Field),
+        accepted: &'static [Ordering],
+        value: &str,
+        now: Timestamp,
+    ) -> Result<Term> {
+        let only = |number: i64| number..number.saturating_add(1);
+        let range = match field {
             Field::Text(_) | Field::Choice(..) if accepted.contains(&Less) != accepted.contains(&Greater) => {
-                Err(invalid(format!("`{name}` can only be compared with = and !=")))
+                Err(format!("`{name}` can only be compared with = and !="))
             }
-            Field::Choice(_, values) if !values.split(' ').any(|known| plain(known) == plain(value)) => {
-                Err(invalid(format!("`{name}` must be one of: {values}")))
+            Field::Text(_) => Ok(0..0),
+            Field::Number(_) => value.parse().map(only).map_err(|_| format!("`{name}` needs a whole number")),
+            Field::Choice(_, values) | Field::Level(_, values) => {
+                position(values, value).map(only).ok_or_else(|| format!("`{name}` must be one of: {values}"))
             }
-            _ => Ok(Term { field: Some((name, field)), accepted, value: value.to_owned() }),
-        }
+            Field::Time(_) => dates::parse(value, now)
+                .ok_or_else(|| format!("`{name}` needs `today`, `yesterday`, a weekday, or a date such as 2026-12-31")),
+        };
+        Ok(Term { field: Some((name, field)), accepted, value: value.to_owned(), range: range.map_err(invalid)? })
     }
 
     fn holds(&self, item: &Value, is_case_sensitive: bool) -> bool {
@@ -253,10 +363,13 @@ impl Term {
             None => ["name", "description", "comment"].into_iter().any(has),
             Some(Field::Text(path)) => has(path),
             Some(Field::Choice(path, _)) => item.at(path).scalar().is_some_and(|it| plain(&it) == plain(&self.value)),
-            Some(Field::Number(path)) => {
-                let both = item.at(path).as_i64().zip(self.value.parse().ok());
-                return both.is_some_and(|(number, value)| self.accepted.contains(&number.cmp(&value)));
-            }
+            Some(ordered) => match ordered.number(item) {
+                None => return false,
+                Some(number) if self.accepted.contains(&Less) == self.accepted.contains(&Greater) => {
+                    self.range.contains(&number)
+                }
+                Some(number) => return self.accepted.contains(&number.cmp(&self.range.start)),
+            },
         };
         is_equal == self.accepted.contains(&Equal)
     }

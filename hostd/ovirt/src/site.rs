@@ -18,6 +18,7 @@ use statemachine::state::Annotations;
 use statemachine::{ClusterId, DataCenterId, HostId, Seq, SiteId};
 use uuid::Uuid;
 
+use crate::aliases::Aliases;
 use crate::wire::reference;
 use crate::{Fault, Result};
 
@@ -34,6 +35,21 @@ pub trait Backend: Send + Sync {
     fn transfer_url(&self, transfer: &str) -> Result<String>;
     /// A VNC password for the VM, if the caller may open its console.
     fn console_ticket(&self, vm: &str, lasts: Duration) -> Result<String>;
+    /// The site's annotations, whatever the caller's roles. They only complete objects that `/v1` shows to the caller.
+    /// With `None`, a user without a role on the site sees neither stored elements nor aliases of the site's objects.
+    fn site_annotations(&self) -> Option<Annotations> {
+        None
+    }
+    /// Runs on the host that serves the request, with the caller's rights. Returns the warnings.
+    fn run_ova_task(&self, _task: OvaTask) -> BoxFuture<'_, Result<String>> {
+        Box::pin(async { Err(Fault::new(501, "OVA files need a host; send the request to its oVirt API")) })
+    }
+}
+
+pub enum OvaTask {
+    CheckExport { directory: String, filename: String },
+    Export { vm: String, directory: String, filename: String },
+    Import { path: String, name: String, cluster: String, storage: Option<String> },
 }
 
 pub struct Environment {
@@ -80,6 +96,11 @@ impl Site {
 
     fn cache(&self) -> MutexGuard<'_, HashMap<String, Arc<dyn Any + Send + Sync>>> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// After a change that did not go through [`Site::send`].
+    pub(crate) fn clear_cache(&self) {
+        self.cache().clear();
     }
 
     pub(crate) async fn cached<T: Send + Sync + 'static>(
@@ -129,6 +150,21 @@ impl Site {
     /// Empty for a user without a role on the site.
     pub(crate) async fn site_annotations(&self) -> Result<Arc<Annotations>> {
         self.cached("site annotations", self.annotations("site")).await
+    }
+
+    /// The site's annotations for any caller. Read only those of objects that the caller sees.
+    pub(crate) async fn object_annotations(&self) -> Result<Arc<Annotations>> {
+        let load = async {
+            match self.backend.site_annotations() {
+                Some(all) => Ok(all),
+                None => Ok(if_visible(self.annotations("site").await)?.unwrap_or_default()),
+            }
+        };
+        self.cached("object annotations", load).await
+    }
+
+    pub(crate) async fn aliases(&self) -> Result<Arc<Aliases>> {
+        self.cached("aliases", async { Ok(Aliases::of(&*self.object_annotations().await?)) }).await
     }
 
     /// Waits for one polling interval out of `remaining`. Returns false when none is left.

@@ -42,7 +42,7 @@ fn a_search_that_is_not_understood_is_rejected() {
     let fields = Collection::find("vms").unwrap().fields;
     let long = "name=a ".repeat(400);
     let searches = "name=|name= and status=up|=web|name==web|name=a and|or name=a|name=a or|nmae!=web|status!=upp|name>a|\
-                    memory=much|name=\"web|name='web'|name=a and name=b or name=c|(name=a|()|((a))|not name=a|sortby|\
+                    memory=much|name=\"web|name='web'|name=a and or name=c|(name=a|()|((a))|not name=a|sortby|\
                     sortby size|page 0|page x|page 1 name=a|\"\"|name:web|name=a && name=b|name=\u{201c}web\u{201d}";
     for search in searches.split('|').chain([long.as_str()]) {
         assert_eq!(Search::parse(search, fields).expect_err(search).status, 400);

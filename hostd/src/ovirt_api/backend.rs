@@ -14,8 +14,9 @@ use futures::future::BoxFuture;
 use hostd_api::{IDEMPOTENCY_KEY_HEADER, Problem, SecretText};
 use hostd_node::admission::AdmittedRequest;
 use hostd_node::work_limit::WorkLimit;
-use ovirt::{Backend, Environment, Fault, Site};
+use ovirt::{Backend, Environment, Fault, OvaTask, Site};
 use serde_json::Value;
+use statemachine::state::{AnnotatedObject, Annotations};
 use tower::ServiceExt;
 use uuid::Uuid;
 
@@ -185,6 +186,16 @@ impl Backend for Client {
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'_, ()> {
         Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn site_annotations(&self) -> Option<Annotations> {
+        Some(self.server.host.member.fold().state.annotations.get(&AnnotatedObject::Site).cloned().unwrap_or_default())
+    }
+
+    fn run_ova_task(&self, task: OvaTask) -> BoxFuture<'_, Result<String, Fault>> {
+        Box::pin(async move {
+            Ok(super::ova::run(self, task).await.inspect_err(|problem| self.audit.note_problem(problem))?)
+        })
     }
 
     fn new_id(&self) -> Uuid {

@@ -5,6 +5,7 @@ mod audit;
 mod backend;
 mod basic_auth;
 mod images;
+mod ova;
 mod sign_in;
 mod tickets;
 mod vnc;
@@ -154,6 +155,7 @@ async fn route(server: &Arc<Server>, parts: &Parts, body: Body) -> Result<Respon
         "/ovirt-engine/sso/oauth/revoke" | "/ovirt-engine/services/sso-logout" => {
             Ok(sign_in::logout(client, parts, body).await)
         }
+        "/ovirt-engine/services/health" => health(server),
         "/ca.crt" | "/ovirt-engine/services/pki-resource" => ca_certificate(&client, parts),
         _ if path.starts_with(images::PREFIX) => {
             let response = images::respond(client.clone(), parts, body).await;
@@ -168,6 +170,12 @@ async fn route(server: &Arc<Server>, parts: &Parts, body: Body) -> Result<Respon
         }
         _ => Err(Fault::new(404, format!("this port serves only {ROOT}"))),
     }
+}
+
+/// Like `/healthz`. Monitoring scripts look for oVirt's text.
+fn health(server: &Server) -> Result<Response, Fault> {
+    crate::operations::monitoring::check_health(&server.host)?;
+    Ok("DB Up!Welcome to Health Status!".into_response())
 }
 
 /// The issuer of the certificate that the client's name for this server selects.

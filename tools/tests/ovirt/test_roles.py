@@ -20,7 +20,7 @@ SCOPES = [
 ]
 V1_READS = """vms vms/zzvm vms/zzvm/snapshots hosts hosts/n3 disks storage templates templates/zztemplate/devices clusters
     data-centers networks users role-assignments custom-roles affinity-groups pools jobs quotas annotations
-    events?from=oldest&follow=false"""
+    projects instance-types events?from=oldest&follow=false"""
 # A route, and a request to /v1 that needs the least of the rights that it does. Other routes need `admin` on the site.
 V1_WRITES = [
     (r"POST vms/\*/(start|stop|shutdown|reboot|reset|suspend)", "POST vms/zzvm/reset", {}),
@@ -28,13 +28,15 @@ V1_WRITES = [
     (r".*(ticket|connectionfile)", "GET vms/zzvm/screen", None),
     (r".*filesystems", "POST vms/zzvm/agent/thaw", None),
     (r"\w+ vms/\*/(\w*snapshot|backups|checkpoints).*", "POST vms/zzvm/snapshots", {}),
+    (r"DELETE .*disksnapshots/\*", "POST vms/zzvm/snapshots", {}),
     (r"DELETE vms/\*", "DELETE vms/zzvm", {}),
-    (r"PUT vms/\*|\w+ vms/\*/(tags|watchdogs).*", "PATCH vms/zzvm/metadata", {}),
+    (r"PUT vms/\*|\w+ vms/\*/(tags|watchdogs|graphicsconsoles|numanodes|nics/\*/networkfilter).*", "PATCH vms/zzvm/metadata", {}),
     (
         r"POST vms(/\*/clone)?|\w+ (vms/\*/(nics|diskatt|cdroms|hostdevices|affinity)|affinitylabels/\*/vms).*",
         "PATCH vms/zzvm",
         {"spec": {"cdroms": []}},
     ),
+    (r".*/allocatevm", "POST pools/zzpool/take", {}),
     (r"POST disks", "POST disks", {"name": "new", "bytes": MIB, "storage": "one"}),
     (r"(PUT|DELETE) .*disks/\*", "POST disks/zzdisk/resize", {"bytes": 9 * MIB}),
     (r"POST disks/\*/move", "POST disks/zzdisk/move", {"storage": "two"}),
@@ -43,7 +45,9 @@ V1_WRITES = [
     (r".*", "PATCH annotations", {}),
 ]
 # These change nothing for anyone, or fail before their first write because no preview is active.
-WITHOUT_WRITE = r".*/(iscsilogin|refresh|extend|commitsnapshot|undosnapshot|nics/\*/activate)"
+WITHOUT_WRITE = r".*/(iscsilogin|commitnetconfig|refresh|extend|commitsnapshot|undosnapshot|nics/\*/activate)"
+# These need an export domain or an iSCSI domain. test_disks.py checks the roles of exports.
+WITHOUT_WRITE += r"|.*/(sparsify|export|clear)|.*storagedomains/\*/(vms|templates)/.*|.*storageconnections.*"
 
 
 def routes():
@@ -85,6 +89,9 @@ class Roles(Case):
         add("vms/*/tags", name="zztag")
         add("networks", name="zznetwork", vlan={"id": 99}, comment="zzcomment")
         add("vms/*/nics", name="zznic", vnic_profile=profile)
+        add("vms/*/nics/*/networkfilterparameters", name="IP", value="10.0.0.5")
+        site.json("PUT", self.resolve("vms/*"), {"cpu": {"topology": {"sockets": 2, "cores": 1}}})
+        add("vms/*/numanodes", index=0, cpu={"cores": {"core": [{"index": 0}]}})
         add("templates", name="zztemplate", vm={"name": "zzvm"})
         self.reach(vm, "down")
         self.assertEqual(site.request("PUT", "/v1/pools/zzpool", {"template": "zztemplate", "size": 1})[0], 200)
@@ -95,6 +102,14 @@ class Roles(Case):
         self.ids["imagetransfers"] = add("imagetransfers", disk=free, format="raw", direction="download")["id"]
         add("hosts/*/fenceagents", address="127.0.0.1", **agent)
         self.addCleanup(site.json, "DELETE", self.resolve("hosts/*/fenceagents/*"))
+        add("networks/*/networklabels", id="red")
+        add("bookmarks", name="saved", value="Vms:")
+        add("datacenters/*/qoss", name="limit", type="cpu")
+        profile_id = add("diskprofiles", name="slow", storage_domain={"name": "one"})["id"]
+        self.ids["diskprofiles"] = self.ids[self.resolve("storagedomains/*/diskprofiles")] = profile_id
+        self.ids["macpools"] = add("macpools", name="spare")["id"]
+        nics = self.resolve("hosts/*/nics")
+        self.ids[nics] = next(it["id"] for it in site.json("GET", nics)["host_nic"] if it["name"] == "br0")
         add("affinitylabels", name="zzlabel")
         self.addCleanup(site.json, "DELETE", self.resolve("affinitylabels/*"))
         add("clusters/*/affinitygroups", name="zzaffinity", positive=False)
@@ -102,9 +117,25 @@ class Roles(Case):
             add(f"{owner}/*/vms", name="zzvm")
             add(f"{owner}/*/hosts", name="n3")
         permission = {"user": user, "role": {"name": "ReadOnlyAdmin"}}
+        of_profile = {"group": {"name": "zzgroup"}, "role": {"name": "VnicProfileUser"}}
+        of_principal = {"cluster": {"name": "Default"}, "role": {"name": "ReadOnlyAdmin"}}
         for method, pattern in routes():
             if method == "POST" and pattern.endswith("permissions"):
-                add(pattern, **permission)
+                special = {"vnicprofiles": of_profile, "users": of_principal, "groups": of_principal}
+                add(pattern, **special.get(pattern.split("/")[0], permission))
+        for owner in ["hosts", "templates", "users", "groups"]:
+            add(f"{owner}/*/tags", name="zztag")
+        for kind in ["vm", "host"]:
+            add(f"clusters/*/affinitygroups/*/{kind}labels", name="zzlabel")
+        add("roles", name="zzrole", permits={"permit": [{"name": "migrate_vm"}]})
+        add("instancetypes", name="zztype")
+        add("users/*/sshpublickeys", content="ssh-ed25519 zzkey")
+        add("users/*/options", name="theme", content="1")
+        add("datacenters/*/quotas", name="zzquota")
+        add("datacenters/*/quotas/*/quotaclusterlimits", vcpu_limit=1)
+        add("datacenters/*/quotas/*/quotastoragelimits", limit=1)
+        self.ids["jobs"] = add("jobs", description="zzjob")["id"]
+        add("jobs/*/steps", description="zzstep")
         site.cli("device-mapping create spare --device n1,pci=0000:04:00.0")
         vm.start()
         self.reach(vm, "up")
@@ -115,9 +146,24 @@ class Roles(Case):
         # A valid body for each route. The first match applies.
         return [
             (r"DELETE .*", None),
+            (r"PUT users/\*", {"last_name": "new"}),
+            (r".*/sshpublickeys.*", {"content": "new"}),
+            (r"POST users/\*/options", {"name": "new", "content": "1"}),
+            (r"POST events", {"origin": "new", "custom_id": 1, "severity": "normal", "description": "new"}),
+            (r"POST jobs(/\*/steps)?", {"description": "new"}),
+            (r"POST vmpools", {"name": "new", "cluster": {"name": "Default"}, "template": {"name": "zztemplate"}}),
+            (r"POST (roles|instancetypes|.*/quotas)", {"name": "new"}),
+            (r".*/permits", {"name": "delete_vm"}),
+            (r".*/(vm|host)labels", {"name": "zzlabel"}),
+            (r"POST vnicprofiles/\*/permissions", of_profile),
+            (r"POST (users|groups)/\*/permissions", of_principal),
             (r"PUT .*/(nics)/\*", {"linked": False}),
             (r"PUT .*/diskattachments/\*", {"active": False}),
-            (r"PUT .*/watchdogs/\*", {"action": "pause"}),
+            (r".*/watchdogs.*", {"action": "pause"}),
+            (r".*/graphicsconsoles", {"protocol": "spice"}),
+            (r".*/networkfilterparameters.*", {"name": "IP", "value": "10.0.0.6"}),
+            (r"POST .*/numanodes", {"index": 1, "cpu": {"cores": {"core": [{"index": 1}]}}}),
+            (r"PUT .*/numanodes/\*", {"numa_tune_mode": "strict"}),
             (r".*/cdroms.*", {"file": {"id": ""}}),
             (r"PUT hosts/\*", {"spm": {"priority": 1}}),
             (r"PUT .*", {"description": "new"}),
@@ -133,6 +179,16 @@ class Roles(Case):
             (r"POST disks", new_disk),
             (r".*/(copy|move)", {"storage_domain": {"name": "two"}}),
             (r"POST imagetransfers", {"disk": free, "format": "raw", "direction": "download"}),
+            (r"POST hosts", {"name": "n3"}),
+            (r".*/setupnetworks", {"modified_network_attachments": {"network_attachment": [{"network": profile}]}}),
+            (r".*(iscsidiscover|discoveriscsi)", {"iscsi": {"address": "127.0.0.1"}}),
+            (r"POST clusters/\*/upgrade", {"upgrade_action": "start"}),
+            (r".*/networklabels", {"id": "red"}),
+            (r".*/qoss", {"name": "new", "type": "cpu"}),
+            (r"POST .*diskprofiles", {"name": "new", "storage_domain": {"name": "one"}}),
+            (r"PUT diskprofiles/\*", {"name": "new"}),
+            (r"POST macpools", {"name": "new"}),
+            (r"POST bookmarks", {"name": "new", "value": "Vms:"}),
             (r".*/fence", {"fence_type": "status"}),
             (r".*/fenceagents", agent | {"address": "127.0.0.2"}),
             (r"POST storagedomains", {"name": "new", "storage": {"type": "posixfs", "path": f"{site.dir}/new"}}),

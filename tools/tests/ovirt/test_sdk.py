@@ -184,15 +184,14 @@ class Changing(Case):
     def test_a_rejected_request_changes_nothing(self):
         vm = self.blank("strict")
         before = self.site.show("vm list"), self.site.show("disk list")
-        self.fails(400, "`usb/enabled`", self.blank, "other", usb=t.Usb(enabled=True))
+        self.fails(400, "`start_paused`", self.blank, "other", start_paused=True)
         self.fails(400, "TPM", self.blank, "other", tpm_enabled=True, delete_protected=True)
         self.fails(400, "`stateless`", vm.update, t.Vm(memory=64 * MIB, stateless=True))
         self.fails(400, "description", vm.update, t.Vm(memory=64 * MIB, description="x" * 2000))
         self.fails(400, "`pause`", vm.start, pause=True)
-        self.fails(400, "root_password", vm.start, vm=t.Vm(initialization=t.Initialization(root_password="x")))
         self.fails(400, "`uses_scsi_reservation`", self.attach, vm, new_disk("none"), uses_scsi_reservation=True)
         self.fails(400, "`disk/sgio`", self.attach, vm, new_disk("none", sgio=t.ScsiGenericIO.UNFILTERED))
-        self.fails(501, "vms/*/export", vm.export)
+        self.fails(501, "vms/*/logon", vm.logon)
         self.assertEqual((self.site.show("vm list"), self.site.show("disk list")), before)
 
     def test_snapshots_templates_clones_and_tags(self):
@@ -296,7 +295,8 @@ class Administering(Case):
         )
         token, permissions = site.cli("user token ann"), vm.permissions_service()
         manager = t.Permission(user=user, role=t.Role(name="UserVmManager"))
-        self.fails(400, "SuperUser", self.system.permissions_service().add, manager)
+        storage_admin = t.Permission(user=user, role=t.Role(name="StorageAdmin"))
+        self.fails(400, "SuperUser", self.system.permissions_service().add, storage_admin)
         granted = permissions.add(manager)
         self.fails(409, "is admin", permissions.add, t.Permission(user=user, role=t.Role(name="UserRole")))
         self.assertEqual(site.request("PATCH", "/v1/vms/owned/metadata", {"comment": "mine"}, token)[0], 200)
@@ -321,7 +321,7 @@ class Administering(Case):
             ["apart", "prefer-together", ["owned"], ["n1"]],
         )
         labels = self.system.affinity_labels_service()
-        label = labels.add(t.AffinityLabel(name="gpu"))
+        label = labels.add(t.AffinityLabel(name="gpu", has_implicit_affinity_group=True))
         vm.affinity_labels_service().add(label)
         labels.label_service(label.id).hosts_service().add(t.Host(name="n3"))
         self.assertEqual(

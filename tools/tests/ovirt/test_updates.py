@@ -83,7 +83,8 @@ class Updates(Case):
         ]:
             expected[name] = value
             shown = site.json("PUT", path, {"initialization": {name: value}})["initialization"]
-            self.assertEqual(shown, {name: value for name, value in expected.items() if value})
+            others = {name: value for name, value in shown.items() if name != "nic_configurations"}
+            self.assertEqual(others, {name: value for name, value in expected.items() if value})
         site.json("PUT", path, {"initialization": shown})
         user, data = {"name": "bob", "ssh_keys": [ssh_key("other")]}, "#cloud-config\nssh_deletekeys: true\n"
         changed = {"host_name": "second", "dns": ["10.0.0.253"], "user": user, "user_data": data}

@@ -1,17 +1,27 @@
-//! Affinity groups.
+//! Affinity groups. Quorate's group has the VMs and hosts of the group's labels as members too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use hostd_api::affinity::AffinityGroupView;
 use serde_json::{Value, json};
 use statemachine::state::Affinity;
 
-use crate::Result;
-use crate::call::Call;
+use super::labels::{self, KINDS};
+use super::memberships::{self, Membership};
+use super::vm::placement::GROUP_PREFIX;
+use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
+use crate::input::Input;
 use crate::site::{encoded, id_of};
 use crate::wire::{Tree, reference};
+use crate::{Fault, Result};
 
 const PATH: &str = "clusters/*/affinitygroups";
-const MEMBERS: [(&str, &str); 2] = [("vms", "vm"), ("hosts", "host")];
+/// In the order of [`KINDS`], and named like their elements.
+pub(super) const LABELS: [Membership; 2] = [Membership("vm_labels"), Membership("host_labels")];
+/// The ids of the VMs and hosts that are members only through a label.
+const INDIRECT: Membership = Membership("indirect");
 /// By whether the rule is positive, and whether it is enforcing.
 const RULES: [((bool, bool), Affinity); 4] = [
     ((true, true), Affinity::Together),
@@ -22,22 +32,42 @@ const RULES: [((bool, bool), Affinity); 4] = [
 
 pub(super) fn collections() -> Vec<Collection> {
     let groups = Collection::new(PATH, "affinity_group", list)
-        .annotated(&["name", "description"])
         .on_add(add)
         .on_update(update)
         .on_remove(|call: Call| async move { call.delete(&path(&call.item)).await });
-    let members = MEMBERS.map(|(kind, singular)| {
-        Collection::new(&format!("{PATH}/*/{kind}"), singular, move |call| members(call, kind))
+    let mut all = vec![groups];
+    for (index, (kind, singular)) in KINDS.into_iter().enumerate() {
+        let direct = move |call: Call| async move {
+            let members = call.parent[kind][singular].elements();
+            match kind {
+                "hosts" => call.all_where(kind, |host| members.iter().any(|it| it.id() == host.id())).await,
+                _ => Ok(members.to_vec()),
+            }
+        };
+        let members = Collection::new(&format!("{PATH}/*/{kind}"), singular, direct)
             .on_add(move |call: Call| async move {
                 let member = call.body_as_reference(kind).await?;
-                call.patch(&path(&call.parent), json!({format!("add_{kind}"): [member.key()]})).await?;
-                Ok(member.id().to_owned())
+                let add = |it: &mut Members| drop(it.direct.insert(member.id().to_owned(), member.key().to_owned()));
+                edit(&call, index, add).await.map(|()| member.id().to_owned())
             })
             .on_remove(move |call: Call| async move {
-                call.patch(&path(&call.parent), json!({format!("remove_{kind}"): [call.item.key()]})).await
+                edit(&call, index, |it| drop(it.direct.remove(call.item.id()))).await
+            });
+        let listed =
+            move |call: Call| async move { labels::render(&call, Members::of(&call.parent, index).labels).await };
+        let labels = Collection::new(&format!("{PATH}/*/{singular}labels"), "affinity_label", listed)
+            .on_add(move |call: Call| async move {
+                let label = call.body_as_reference("affinitylabels").await?;
+                edit(&call, index, |it| it.labels.extend([label.key().to_owned()]))
+                    .await
+                    .map(|()| label.id().to_owned())
             })
-    });
-    [groups].into_iter().chain(members).collect()
+            .on_remove(move |call: Call| async move {
+                edit(&call, index, |it| it.labels.retain(|key| key != call.item.key())).await
+            });
+        all.extend([members, labels]);
+    }
+    all
 }
 
 fn path(group: &Value) -> String {
@@ -53,41 +83,140 @@ fn rule(affinity: Affinity) -> Value {
     json!({"enabled": affinity != Affinity::None, "positive": positive, "enforcing": enforcing})
 }
 
+/// oVirt's priority is any number.
+fn native_priority(priority: f64) -> u8 {
+    priority.round().clamp(1.0, 100.0) as u8
+}
+
 async fn list(call: Call) -> Result<Vec<Value>> {
-    let (groups, hosts) = (call.read_list::<AffinityGroupView>("affinity-groups").await?, call.all("hosts").await?);
-    let groups = groups.iter().filter(|it| it.cluster_name == call.parent.key()).map(|it| {
-        let hosts = hosts.values().filter(|host| it.hosts.iter().any(|name| name == host.key()));
-        let vms_rule = rule(it.among_vms);
-        json!({
-            "id": group_id(it.id), "name": it.name, "_key": it.name, "priority": it.priority,
-            "broken": !it.broken.is_empty(),
+    let (views, hosts) = (call.read_list::<AffinityGroupView>("affinity-groups").await?, call.all("hosts").await?);
+    let (annotations, mut groups) = (call.site_annotations().await?, Vec::new());
+    // A VM's `placement_policy` shows its own group.
+    for it in views.iter().filter(|it| it.cluster_name == call.parent.key() && !it.name.starts_with(GROUP_PREFIX)) {
+        let (id, vms_rule) = (group_id(it.id), rule(it.among_vms));
+        let exact = annotations.get(&annotation_key(&id, "exact_priority")).and_then(|text| text.parse().ok());
+        let exact = exact.filter(|exact: &f64| native_priority(*exact) == it.priority);
+        let mut group = json!({
+            "id": id, "name": it.name, "_key": it.name, "broken": !it.broken.is_empty(),
+            "priority": exact.map_or(json!(it.priority), Value::from),
             "positive": (it.among_vms != Affinity::None).then_some(&vms_rule["positive"]),
             "enforcing": vms_rule["enforcing"], "vms_rule": vms_rule, "hosts_rule": rule(it.with_hosts),
-            // Ansible reads the inline hosts, which a link would replace in the Python SDK.
-            "_without_link": "hosts",
-            "hosts": {"host": hosts.map(|host| reference("hosts", host.id())).collect::<Vec<_>>()},
-            "cluster": reference("clusters", call.parent.id()), "_members": {"vms": it.vms, "hosts": it.hosts},
-        })
-    });
-    let mut groups: Vec<_> = groups.collect();
-    // Go's client reads only the inline list.
-    for group in &mut groups {
+            // Ansible reads the inline hosts, which a link replaces in some versions of the Python SDK.
+            "_without_link": "hosts", "cluster": reference("clusters", call.parent.id()),
+        });
         let mut vms = Vec::new();
-        for name in group["_members"]["vms"].elements() {
-            let vm: Value = call.read_item(&format!("vms/{}", encoded(name.as_str().unwrap_or_default()))).await?;
+        for name in &it.vms {
+            let vm: Value = call.read_item(&format!("vms/{}", encoded(name))).await?;
             vms.push(reference("vms", vm.id()).merged(json!({"name": name})));
         }
-        group.set("vms/vm", vms);
+        let hosts = hosts.values().filter(|host| it.hosts.iter().any(|name| name == host.key()));
+        let hosts: Vec<_> = hosts.map(|it| reference("hosts", it.id()).merged(json!({"_key": it.key()}))).collect();
+        let indirect = INDIRECT.of(&annotations, &id);
+        for (((kind, singular), set), members) in KINDS.into_iter().zip(LABELS).zip([vms, hosts]) {
+            // Go's client reads only the inline lists.
+            let direct: Vec<_> = members.iter().filter(|it| !indirect.contains(it.id())).cloned().collect();
+            group[kind] = json!({singular: direct});
+            group[set.0] = json!({"affinity_label": labels::render(&call, set.of(&annotations, &id)).await?});
+            group["_members"][kind] = members.into();
+        }
+        groups.push(group);
     }
     Ok(groups)
 }
 
-async fn members(call: Call, kind: &str) -> Result<Vec<Value>> {
-    let names = call.parent["_members"][kind].elements();
-    if kind == "hosts" {
-        return call.all_where(kind, |host| names.contains(&host["name"])).await;
+/// The VMs or the hosts of a group, as oVirt has them.
+struct Members {
+    /// What `/v1` calls each, by id.
+    direct: BTreeMap<String, String>,
+    labels: BTreeSet<String>,
+}
+
+fn keys_by_id(items: &[Value]) -> BTreeMap<String, String> {
+    items.iter().map(|it| (it.id().to_owned(), it.key().to_owned())).collect()
+}
+
+impl Members {
+    fn of(group: &Value, index: usize) -> Members {
+        let ((kind, singular), labels) = (KINDS[index], group[LABELS[index].0]["affinity_label"].elements());
+        Members {
+            direct: keys_by_id(group[kind][singular].elements()),
+            labels: keys_by_id(labels).into_values().collect(),
+        }
     }
-    Ok(call.parent.at("vms/vm").elements().to_vec())
+
+    fn both_of(group: &Value) -> [Members; 2] {
+        [0, 1].map(|index| Members::of(group, index))
+    }
+
+    /// Those of `call.item`, with the lists that the request replaces.
+    async fn read(call: &Call) -> Result<[Members; 2]> {
+        let mut both = Members::both_of(&call.item);
+        for (index, (kind, singular)) in KINDS.into_iter().enumerate() {
+            if let Some(items) = memberships::read_list(call, kind, singular, kind).await? {
+                both[index].direct = keys_by_id(&items);
+            }
+            if let Some(items) =
+                memberships::read_list(call, LABELS[index].0, "affinity_label", "affinitylabels").await?
+            {
+                both[index].labels = keys_by_id(&items).into_values().collect();
+            }
+        }
+        Ok(both)
+    }
+}
+
+/// Sends the members with `change` in one request, because Quorate rejects a rule that its members cannot satisfy.
+async fn apply(call: &Call, group: &Value, wanted: [Members; 2], mut change: Value) -> Result {
+    let (annotations, mut indirect) = (call.site_annotations().await?, BTreeSet::new());
+    let mut sets = Vec::new();
+    for (((kind, _), set), Members { direct, labels }) in KINDS.into_iter().zip(LABELS).zip(wanted) {
+        let mut all = direct.clone();
+        for key in &labels {
+            let mut members = labels::members(call, kind, key).await?;
+            members.retain(|it| it["cluster"].id() == group["cluster"].id() && !direct.contains_key(it.id()));
+            indirect.extend(members.iter().map(|it| it.id().to_owned()));
+            all.extend(keys_by_id(&members));
+        }
+        let current = keys_by_id(group["_members"][kind].elements());
+        for (verb, these, others) in [("add", &all, &current), ("remove", &current, &all)] {
+            let keys: Vec<_> = these.iter().filter(|(id, _)| !others.contains_key(*id)).map(|(_, key)| key).collect();
+            change[format!("{verb}_{kind}")] = json!((!keys.is_empty()).then_some(keys));
+        }
+        sets.push((set, labels));
+    }
+    sets.push((INDIRECT, indirect));
+    let mut marks = json!({});
+    for (set, wanted) in sets {
+        for member in wanted.symmetric_difference(&set.of(&annotations, group.id())) {
+            marks = marks.merged(set.change(group.id(), member, wanted.contains(member)));
+        }
+    }
+    call.patch(&path(group), change).await?;
+    call.annotate_site(marks).await
+}
+
+async fn edit(call: &Call, index: usize, change: impl FnOnce(&mut Members)) -> Result {
+    let mut both = Members::both_of(&call.parent);
+    change(&mut both[index]);
+    // The unchanged priority makes a request that changes nothing need the same role.
+    apply(call, &call.parent, both, json!({"priority": call.parent["priority"].as_f64().map(native_priority)})).await
+}
+
+/// Updates the groups that refer to a label, after its members have changed.
+pub(super) async fn follow_label(call: &Call, key: &str) -> Result {
+    let annotations = call.site_annotations().await?;
+    let ids: BTreeSet<_> = LABELS.iter().flat_map(|set| set.holders(&annotations, key)).collect();
+    if ids.is_empty() {
+        return Ok(());
+    }
+    for cluster in call.all("clusters").await?.values() {
+        for group in Call::new(call, PATH, Arc::new(cluster.clone()))?.items().await? {
+            if ids.contains(group.id()) {
+                apply(call, &group, Members::both_of(&group), json!({})).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn read_rule(call: &Call, name: &str) -> Result<Option<Affinity>> {
@@ -108,43 +237,59 @@ fn read_rule(call: &Call, name: &str) -> Result<Option<Affinity>> {
         .map(|_| found.map_or(Affinity::None, |(_, affinity)| *affinity)))
 }
 
-fn read_settings(call: &Call) -> Result<Value> {
-    let priority = call.input.number::<f64>("priority")?;
-    if priority.is_some_and(|it| it.fract() != 0.0 || !(1.0..=100.0).contains(&it)) {
-        return Err(call.input.invalid("priority", "must be a whole number from 1 to 100"));
+fn read_priority(input: &Input) -> Result<Option<f64>> {
+    match input.number::<f64>("priority")? {
+        Some(priority) if !priority.is_finite() => Err(input.invalid("priority", "must be a finite number")),
+        priority => Ok(priority),
     }
-    let (vms, hosts) = (read_rule(call, "vms_rule")?, read_rule(call, "hosts_rule")?);
-    Ok(json!({"among_vms": vms, "with_hosts": hosts, "priority": priority.map(|it| it as u8)}))
 }
 
-/// The names. `None` if the request has no such list, or only its link.
-async fn read_members(call: &Call, (kind, singular): (&str, &str)) -> Result<Option<Vec<Value>>> {
-    let mut names = Vec::new();
-    for path in call.input.each(&format!("{kind}/{singular}")) {
-        names.push(call.required_reference(&path, kind).await?["name"].take());
+struct Settings {
+    rules: [Option<Affinity>; 2],
+    priority: Option<f64>,
+    members: [Members; 2],
+}
+
+impl Settings {
+    async fn read(call: &Call) -> Result<Settings> {
+        if call.referenced("cluster", "clusters").await?.is_some_and(|it| it.id() != call.parent.id()) {
+            return Err(call.input.invalid("cluster", "must be the cluster in the request's path"));
+        }
+        let name = call.input.peek("name");
+        if !name.is_null() && call.items().await?.iter().any(|it| it["name"] == name && it.id() != call.item.id()) {
+            return Err(Fault::conflict("an affinity group with that name exists; choose another name"));
+        }
+        let rules = [read_rule(call, "vms_rule")?, read_rule(call, "hosts_rule")?];
+        Ok(Settings { rules, priority: read_priority(&call.input)?, members: Members::read(call).await? })
     }
-    // The Python SDK writes a link that it has read as an empty list.
-    Ok((!names.is_empty() || kind == "hosts" && call.input.has(kind)).then_some(names))
+
+    async fn apply(self, call: &Call, group: &Value) -> Result {
+        let Settings { rules: [vms, hosts], priority, members } = self;
+        let change = json!({"among_vms": vms, "with_hosts": hosts, "priority": priority.map(native_priority)});
+        apply(call, group, members, change).await?;
+        let exact =
+            priority.map(|it| if it == f64::from(native_priority(it)) { String::new() } else { it.to_string() });
+        call.annotate_site(json!({annotation_key(group.id(), "exact_priority"): exact})).await
+    }
 }
 
 async fn add(call: Call) -> Result<String> {
-    let (name, mut body) = (call.input.required("name")?, read_settings(&call)?);
-    for members in MEMBERS {
-        body[members.0] = json!(read_members(&call, members).await?);
+    let mut settings = Settings::read(&call).await?;
+    let (name, known) = (call.input.required("name")?, call.read_list::<AffinityGroupView>("affinity-groups").await?);
+    let key = memberships::free_label(&name.to_lowercase().replace(GROUP_PREFIX, "hosts-"), |key| {
+        known.iter().any(|it| it.name == key)
+    });
+    // Quorate creates no group without a rule. This one has no effect while the group is empty.
+    let body = json!({"name": key, "cluster": call.parent.key(), "among_vms": Affinity::PreferTogether});
+    let id = group_id(call.write("POST", "affinity-groups", body).await?.seq);
+    settings.rules[0].get_or_insert(Affinity::None);
+    let group = json!({"id": id, "_key": key, "cluster": {"id": call.parent.id()}});
+    match settings.apply(&call, &group).await {
+        Ok(()) => Ok(id),
+        Err(fault) => Err(call.undo_creation(&path(&group), fault).await),
     }
-    call.referenced("cluster", "clusters").await?;
-    let body = body.merged(json!({"name": super::dns_label(&name), "cluster": call.parent.key()}));
-    Ok(group_id(call.write("POST", "affinity-groups", body).await?.seq))
 }
 
 async fn update(call: Call) -> Result {
-    let mut change = read_settings(&call)?;
-    for members @ (kind, _) in MEMBERS {
-        if let Some(wanted) = read_members(&call, members).await? {
-            let current = call.item["_members"][kind].elements().iter();
-            change[format!("remove_{kind}")] = current.filter(|name| !wanted.contains(name)).cloned().collect();
-            change[format!("add_{kind}")] = wanted.into();
-        }
-    }
-    call.patch(&path(&call.item), change).await
+    Settings::read(&call).await?.apply(&call, &call.item).await
 }

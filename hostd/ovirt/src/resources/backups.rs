@@ -3,13 +3,14 @@
 use hostd_api::storage::SnapshotView;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use statemachine::storage::{Consistency, SnapshotKind};
 
 use super::snapshots;
 use super::transfers::Source;
 use super::vm::{self, Vm};
 use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
-use crate::site::encoded;
+use crate::site::{encoded, if_visible};
 use crate::wire::{Tree, reference, time};
 use crate::{Fault, Result, Site};
 
@@ -41,7 +42,19 @@ pub(super) fn collections() -> Vec<Collection> {
     ]
 }
 
-pub(super) fn id_of_snapshot(snapshot: &SnapshotView) -> Option<&str> {
+/// Whether the snapshot belongs to a backup of this API or of Quorate. Clients do not see those as snapshots.
+pub(super) fn is_checkpoint(snapshot: &SnapshotView) -> bool {
+    snapshot.kind == SnapshotKind::Checkpoint || id_of_snapshot(snapshot).is_some()
+}
+
+pub(super) async fn require_finalized(site: &Site, vm: &str) -> Result {
+    match load(site, vm).await?.iter().find(|it| it.record.is_open) {
+        Some(open) => Err(Fault::conflict(format!("backup {} of the VM is in progress; finalize it first", open.id))),
+        None => Ok(()),
+    }
+}
+
+fn id_of_snapshot(snapshot: &SnapshotView) -> Option<&str> {
     snapshot.name.strip_prefix(SNAPSHOT_PREFIX)
 }
 
@@ -128,29 +141,40 @@ async fn disks(call: Call) -> Result<Vec<Value>> {
     let vm = call.parent["vm"].id();
     let (backup, mut disks) = (find(&call, vm, call.parent.text("_backup")).await?, Vec::new());
     for id in &backup.record.disks {
+        let Some(disk) = if_visible(call.lookup("disks", id).await)? else { continue };
         let mode = if backup.source(&call, vm, id).await?.since.is_some() { "incremental" } else { "full" };
-        disks.push(call.lookup("disks", id).await?.merged(json!({"backup_mode": mode})));
+        disks.push(disk.merged(json!({"backup_mode": mode})));
     }
     Ok(disks)
 }
 
 async fn add(call: Call) -> Result<String> {
     let (input, vm_id) = (&call.input, call.parent.id());
-    let (vm, earlier) = (Vm::load(&call, vm_id).await?, load(&call, vm_id).await?);
+    let (vm, mut earlier) = (Vm::load(&call, vm_id).await?, load(&call, vm_id).await?);
     let (id, from) = (input.uuid("id")?.unwrap_or_else(|| call.backend.new_id()), input.uuid("from_checkpoint_id")?);
     let disks: Vec<_> = input.each("disks/disk").iter().map(|path| input.take(path).id().to_lowercase()).collect();
     if disks.is_empty() || !disks.iter().all(|id| vm.own_disks().any(|own| own == id)) {
         return Err(input.invalid("disks", "must have the ids of active, writable and unshared disks of the VM"));
     }
-    if from.is_some_and(|from| earlier.iter().all(|it| it.snapshot.id.0 != from)) {
+    if from.is_some_and(|from| earlier.iter().all(|it| it.snapshot.id.0 != from || it.phase() == "failed")) {
         return Err(input.invalid("from_checkpoint_id", "is not a checkpoint of the VM; make a full backup"));
-    }
-    if let Some(open) = earlier.iter().find(|it| it.record.is_open) {
-        return Err(Fault::conflict(format!("backup {} of the VM is in progress; finalize it first", open.id)));
     }
     let requires_consistency = input.is_set("?require_consistency")?;
     input.accept_hints(&["?use_active"]);
     let body = json!({"name": format!("{SNAPSHOT_PREFIX}{id}"), "note": input.text("description")?});
+    // A client that has lost the response repeats the request with its id.
+    if let Some(same) = earlier.iter().find(|it| it.id == id.to_string()) {
+        match same.phase() {
+            "ready" if (same.record.from, &same.record.disks) == (from, &disks) => return Ok(id.to_string()),
+            "failed" => {}
+            _ => return Err(Fault::conflict(format!("the VM has another backup with the id {id}; choose a new id"))),
+        }
+    }
+    require_finalized(&call, vm_id).await?;
+    // A backup whose request ended early cannot be used, and must not displace a checkpoint that can.
+    for failed in earlier.extract_if(.., |it| it.phase() == "failed").collect::<Vec<_>>() {
+        snapshots::delete(&call, vm_id, &failed.snapshot.id.to_string()).await?;
+    }
     let surplus = (earlier.len() + 1).saturating_sub(CHECKPOINTS_MAX);
     let expired: Vec<_> =
         earlier.iter().map(|it| it.snapshot.id.0).filter(|id| Some(*id) != from).take(surplus).collect();
@@ -158,7 +182,7 @@ async fn add(call: Call) -> Result<String> {
         snapshots::delete(&call, vm_id, &checkpoint.to_string()).await?;
     }
     let snapshot = snapshots::take(&call, vm_id, body).await?;
-    if requires_consistency && snapshot.consistency == statemachine::storage::Consistency::Crash {
+    if requires_consistency && snapshot.consistency == Consistency::Crash {
         snapshots::delete(&call, vm_id, &snapshot.id.to_string()).await?;
         return Err(Fault::conflict("the guest agent did not freeze the file systems; omit `require_consistency`"));
     }
@@ -176,8 +200,6 @@ async fn finalize(call: Call) -> Result {
 }
 
 async fn remove_checkpoint(call: Call) -> Result {
-    if load(&call, call.parent.id()).await?.iter().any(|it| it.record.is_open) {
-        return Err(Fault::conflict("a backup of the VM is in progress; finalize it first"));
-    }
+    require_finalized(&call, call.parent.id()).await?;
     snapshots::delete(&call, call.parent.id(), call.item.id()).await
 }

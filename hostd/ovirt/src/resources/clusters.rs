@@ -1,99 +1,212 @@
-//! Clusters.
+//! Clusters, and the CPU profile of each.
 
 use hostd_api::cluster::ClusterView;
 use serde_json::{Value, json};
 use statemachine::ClusterId;
+use statemachine::state::{CpuModel, MigrationPolicy};
 
-use super::{catalogs, data_centers};
-use crate::Result;
-use crate::call::Call;
+use super::{annotation, catalogs, data_centers, mac_pools, system_options};
+use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
 use crate::search::Field::Text;
 use crate::site::encoded;
 use crate::wire::{Tree, reference};
+use crate::{Fault, Result};
+
+/// The annotation with oVirt's name of a CPU, for which Quorate has no model.
+const CPU_TYPE: &str = "cpu/type";
+/// The annotation with the exact bandwidth in Mbit/s, or with a method that sets no limit.
+const BANDWIDTH: &str = "migration_bandwidth";
+/// The annotation with the percentage of an upgrade that a client runs.
+const UPGRADE: &str = "upgrade_progress";
+const UPGRADE_CORRELATION: &str = "upgrade_correlation";
+/// `/v1` cannot remove a limit, so the highest one stands for none.
+const UNLIMITED: u32 = MigrationPolicy::MAX_MIB_PER_SECOND;
+const BITS_PER_MIB: u64 = 8 << 20;
 
 pub(super) fn collections() -> Vec<Collection> {
     let clusters = Collection::new("clusters", "cluster", list)
         .searched_by(&[("datacenter", Text("_data_center"))])
+        // Ansible's role `cluster_upgrade` fails without the list of properties.
         .constants(json!({
-            "version": data_centers::version(), "cpu": {"architecture": "x86_64"}, "bios_type": "q35_sea_bios",
-            "virt_service": true, "gluster_service": false, "trusted_service": false, "threads_as_cores": true,
-            "switch_type": "legacy", "ksm": {"merge_across_nodes": true}, "error_handling": {"on_error": "migrate"},
-            "fencing_policy": {
-                "enabled": true, "skip_if_sd_active": {"enabled": false},
-                "skip_if_connectivity_broken": {"enabled": false, "threshold": 50},
-            },
-            "migration": {
-                "auto_converge": "inherit", "compressed": "inherit", "encrypted": "true",
-                "bandwidth": {"assignment_method": "auto"},
-            },
-            "memory_policy": {"transparent_hugepages": {"enabled": true}},
-            "required_rng_sources": {"required_rng_source": ["urandom"]},
+            "required_rng_sources": {"required_rng_source": ["urandom"]}, "custom_scheduling_policy_properties": {},
         }))
-        .annotated(&["comment", "cpu/type", "version/major", "version/minor"])
         .on_add(add)
         .on_update(update)
-        .on_remove(|call: Call| async move { call.delete(&format!("clusters/{}", encoded(call.item.key()))).await });
+        .on_remove(|call: Call| async move { call.delete(&path(call.item.key())).await })
+        .action("upgrade", upgrade);
     let of_data_center =
         |call: Call| async move { call.all_where("clusters", |it| it["data_center"].id() == call.parent.id()).await };
-    vec![clusters, Collection::new("datacenters/*/clusters", "cluster", of_data_center)]
+    vec![
+        clusters,
+        Collection::new("datacenters/*/clusters", "cluster", of_data_center),
+        Collection::new("cpuprofiles", "cpu_profile", cpu_profiles),
+        Collection::new("clusters/*/cpuprofiles", "cpu_profile", cpu_profiles),
+    ]
+}
+
+pub(super) fn path(name: &str) -> String {
+    format!("clusters/{}", encoded(name))
+}
+
+fn mib_per_second(mbps: u32) -> u32 {
+    u32::try_from((u64::from(mbps) * 1_000_000).div_ceil(BITS_PER_MIB)).unwrap_or(UNLIMITED)
+}
+
+fn bandwidth(limit: Option<u32>, stored: Option<&str>) -> Value {
+    let Some(limit) = limit.filter(|it| *it < UNLIMITED) else {
+        return json!({"assignment_method": stored.filter(|it| *it == "hypervisor_default").unwrap_or("auto")});
+    };
+    let exact = stored.and_then(|it| it.parse().ok()).filter(|it| mib_per_second(*it) == limit).map(u64::from);
+    json!({"assignment_method": "custom", "custom_value": exact.unwrap_or(u64::from(limit) * BITS_PER_MIB / 1_000_000)})
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
-    let mut all = Vec::new();
+    let (mut all, annotations) = (Vec::new(), call.object_annotations().await?);
     for it in call.read_list::<ClusterView>("clusters").await?.iter() {
         let (own, data_center) = (call.cluster_reference(it.id), data_centers::of_cluster(&call, &it.name).await?);
+        let stored = |name| annotations.get(&annotation_key(own.id(), name)).map(String::as_str);
+        let progress = stored(UPGRADE).and_then(|it| it.parse::<u8>().ok());
+        let model = if it.settings.cpu_model == CpuModel::Cluster { it.cpu } else { it.settings.cpu_model };
         all.push(json!({
             "id": own.id(), "name": it.name, "_key": it.name, "_number": it.id, "description": it.settings.description,
             "data_center": data_center.as_ref().map(|it| call.data_center_reference(it.id)),
-            "_data_center": data_center.map(|it| it.name),
-            "cpu": {"type": it.cpu}, "ballooning_enabled": it.memory.ballooning, "ksm": {"enabled": it.memory.ksm},
-            "ha_reservation": it.scheduling.ha_reservation, "mac_pool": reference("macpools", own.id()),
+            "_data_center": data_center.map(|it| it.name), "cpu": {"type": stored(CPU_TYPE).unwrap_or(model.name())},
+            "ballooning_enabled": it.memory.ballooning, "ksm": {"enabled": it.memory.ksm},
+            "ha_reservation": it.scheduling.ha_reservation,
+            "mac_pool": reference("macpools", mac_pools::of_cluster(&call, own.id()).await?),
             "memory_policy": {"over_commit": {"percent": it.scheduling.memory_overcommit_percent}},
+            "migration": {"bandwidth": bandwidth(it.migration.mib_per_second, stored(BANDWIDTH))},
             "scheduling_policy": catalogs::scheduling_policy(json!(it.scheduling.policy).as_str().unwrap_or_default()),
+            "upgrade_in_progress": progress.is_some(), "upgrade_percent_complete": progress.unwrap_or(0),
+            "upgrade_correlation_id": stored(UPGRADE_CORRELATION),
         }));
     }
     Ok(all)
 }
 
-struct Policies {
-    scheduling: Value,
-    memory: Value,
+async fn cpu_profiles(call: Call) -> Result<Vec<Value>> {
+    let clusters = call.all_where("clusters", |it| call.parent.is_null() || it.id() == call.parent.id()).await?;
+    let render = |it: &Value| json!({"id": it.id(), "name": it["name"], "cluster": reference("clusters", it.id())});
+    Ok(clusters.iter().map(render).collect())
 }
 
-impl Policies {
-    async fn read(call: &Call) -> Result<Policies> {
+/// What a request changes, except for the name and the description.
+struct ClusterChange {
+    policies: Value,
+    memory: Value,
+    cpu_model: Option<CpuModel>,
+    annotations: [(&'static str, Option<String>); 2],
+    mac_pool: Option<Value>,
+}
+
+/// Returns the limit in MiB/s and the annotation.
+fn read_bandwidth(call: &Call) -> Result<(Option<u32>, Option<String>)> {
+    let (input, current) = (call.input.part("migration/bandwidth"), call.item.at("migration/bandwidth"));
+    let methods = ["auto", "custom", "hypervisor_default"].map(|it| (it, it));
+    let was = current["assignment_method"].as_str().unwrap_or("auto");
+    let method = input.choice("assignment_method", &methods)?.unwrap_or(was);
+    let mbps = input.number::<std::num::NonZeroU32>("custom_value")?.map(u32::from);
+    Ok(match (method, mbps) {
+        ("custom", Some(mbps)) => (Some(mib_per_second(mbps)), Some(mbps.to_string())),
+        _ if method == was => (None, None),
+        ("custom", None) => return Err(input.missing("custom_value")),
+        _ => ((was == "custom").then_some(UNLIMITED), Some(method.to_owned())),
+    })
+}
+
+impl ClusterChange {
+    async fn read(call: &Call) -> Result<ClusterChange> {
         let (input, policy) = (&call.input, call.referenced("scheduling_policy", "schedulingpolicies").await?);
-        let scheduling = json!({
-            "policy": policy.as_ref().map(|it| &it["name"]), "ha_reservation": input.flag("ha_reservation")?,
-            "memory_overcommit_percent": input.number::<u32>("memory_policy/over_commit/percent")?,
+        // Engines return 0 for clusters that never had the setting.
+        let overcommit =
+            input.number::<u32>("memory_policy/over_commit/percent")?.map(|it| if it == 0 { 100 } else { it });
+        let (limit, bandwidth) = read_bandwidth(call)?;
+        let policies = json!({
+            "scheduling": {
+                "policy": policy.as_ref().map(|it| &it["name"]), "ha_reservation": input.flag("ha_reservation")?,
+                "memory_overcommit_percent": overcommit,
+            },
+            "migration": {"mib_per_second": limit},
         });
-        let memory = json!({"ballooning": input.flag("ballooning_enabled")?, "ksm": input.flag("ksm/enabled")?});
-        Ok(Policies { scheduling, memory })
+        let cpu_type = annotation(input, CPU_TYPE)?.filter(|it| it != call.item.text(CPU_TYPE));
+        let cpu_model = match cpu_type.as_deref() {
+            // `host` is what the default shows while all hosts have the same CPU.
+            Some("" | "cluster" | "host") => Some(CpuModel::Cluster),
+            name => system_options::cpu_models().find(|it| Some(it.name()) == name),
+        };
+        let has_type = call.site_annotations().await?.contains_key(&annotation_key(call.item.id(), CPU_TYPE));
+        let cpu_type = if cpu_model.is_some() { has_type.then(String::new) } else { cpu_type };
+        Ok(ClusterChange {
+            policies,
+            memory: json!({"ballooning": input.flag("ballooning_enabled")?, "ksm": input.flag("ksm/enabled")?}),
+            cpu_model,
+            annotations: [(CPU_TYPE, cpu_type), (BANDWIDTH, bandwidth)],
+            mac_pool: call.referenced("mac_pool", "macpools").await?,
+        })
     }
 
-    async fn write(self, call: &Call, path: &str) -> Result {
-        call.patch(path, json!({"scheduling": self.scheduling})).await?;
-        call.patch(&format!("{path}/memory"), self.memory).await
+    /// Writes all but the CPU model, which is part of the cluster's settings.
+    async fn write(self, call: &Call, id: &str, path: &str) -> Result {
+        call.patch(path, self.policies).await?;
+        call.patch(&format!("{path}/memory"), self.memory).await?;
+        if let Some(pool) = self.mac_pool.filter(|it| it.id() != call.item["mac_pool"].id()) {
+            mac_pools::assign(call, id, &pool).await?;
+        }
+        let values = self.annotations.into_iter().map(|(name, value)| (annotation_key(id, name), json!(value)));
+        call.annotate_site(values.collect()).await
     }
 }
 
 async fn add(call: Call) -> Result<String> {
     let (name, data_center) = (call.input.required("name")?, call.referenced("data_center", "datacenters").await?);
-    let description = call.input.text("description")?;
-    let body = json!({"name": name, "description": description, "data_center": data_center.as_ref().map(Tree::key)});
-    let (policies, path) = (Policies::read(&call).await?, format!("clusters/{}", encoded(&name)));
-    let written = call.write("POST", "clusters", body).await?;
-    if let Err(fault) = policies.write(&call, &path).await {
-        return Err(call.undo_creation(&path, fault).await);
+    let mut change = ClusterChange::read(&call).await?;
+    if change.mac_pool.is_none() {
+        change.mac_pool = mac_pools::default_pool(&call).await?;
     }
-    Ok(call.cluster_reference(ClusterId(written.seq.0)).id().to_owned())
+    let body = json!({
+        "name": name, "description": call.input.text("description")?, "cpu_model": change.cpu_model,
+        "data_center": data_center.as_ref().map(Tree::key),
+    });
+    let written = call.write("POST", "clusters", body).await?;
+    let id = call.cluster_reference(ClusterId(written.seq.0)).id().to_owned();
+    match change.write(&call, &id, &path(&name)).await {
+        Ok(()) => Ok(id),
+        Err(fault) => Err(call.undo_creation(&path(&name), fault).await),
+    }
 }
 
 async fn update(call: Call) -> Result {
     call.require_unchanged("data_center", "datacenters").await?;
-    let settings = json!({"name": call.input.word("name")?, "description": call.input.text("description")?});
-    let path = format!("clusters/{}", encoded(call.item.key()));
-    Policies::read(&call).await?.write(&call, &path).await?;
+    let (change, path) = (ClusterChange::read(&call).await?, path(call.item.key()));
+    let settings = json!({
+        "name": call.input.word("name")?, "description": call.input.text("description")?, "cpu_model": change.cpu_model,
+    });
+    change.write(&call, call.item.id(), &path).await?;
     call.patch(&format!("{path}/settings"), settings).await
+}
+
+/// Marks an upgrade that the client itself runs host by host, so that a second client does not start one.
+async fn upgrade(call: Call) -> Result {
+    let (input, name) = (&call.input, call.item.text("name"));
+    let actions = ["start", "update_progress", "finish"].map(|it| (it, it));
+    let action = input.choice("upgrade_action", &actions)?.ok_or_else(|| input.missing("upgrade_action"))?;
+    let (percent, correlation) =
+        (input.number::<u8>("upgrade_percent_complete")?, annotation(input, "correlation_id")?);
+    let (progress, correlation) = match (action, call.item["upgrade_in_progress"] == true, percent) {
+        ("finish", ..) => (String::new(), Some(String::new())),
+        ("start", false, _) => ("0".to_owned(), correlation),
+        ("start", true, _) => {
+            let why =
+                format!("cluster {name} is being upgraded; if that has ended, send the `upgrade_action` `finish`");
+            return Err(Fault::conflict(why));
+        }
+        (_, false, _) => {
+            return Err(Fault::conflict(format!("cluster {name} is not being upgraded; start an upgrade first")));
+        }
+        (_, true, Some(percent @ ..=100)) => (percent.to_string(), None),
+        _ => return Err(input.invalid("upgrade_percent_complete", "must be 0 to 100")),
+    };
+    let key = |name| annotation_key(call.item.id(), name);
+    call.annotate_site(json!({key(UPGRADE): progress, key(UPGRADE_CORRELATION): correlation})).await
 }

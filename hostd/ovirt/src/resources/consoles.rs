@@ -1,4 +1,4 @@
-//! The VNC console of a VM, and its tickets.
+//! The console of a VM, and its tickets. It is always VNC, which remote-viewer opens for a SPICE console too.
 
 use std::time::Duration;
 
@@ -9,26 +9,59 @@ use crate::collection::Collection;
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
-/// `vnc` in hexadecimal, as in oVirt.
-const VNC_ID: &str = "766e63";
+/// The protocols with their ids, which are their names in hexadecimal, as in oVirt.
+const IDS: [(&str, &str); 2] = [("vnc", "766e63"), ("spice", "7370696365")];
+/// The annotation of a VM whose consoles a client has changed: the protocols, separated by commas, or `none`.
+pub(super) const PROTOCOLS: &str = "ovirt/consoles";
 const DEFAULT_EXPIRY_S: u64 = 120;
 const EXPIRY_MAX_S: u64 = 7200;
 
 pub(super) fn collections() -> Vec<Collection> {
     let file = |call: Call| async move { Ok(json!({"remote_viewer_connection_file": viewer_file(&call)?})) };
     let consoles = Collection::new("vms/*/graphicsconsoles", "graphics_console", list)
+        .on_add(add)
+        .on_remove(|call: Call| async move { set(&call, call.item.text("protocol"), false).await })
         .action_with_result("remoteviewerconnectionfile", file)
         .action_with_result("ticket", |call: Call| async move { ticket(&call, &call.parent) });
     vec![consoles]
 }
 
+fn protocols(vm: &Value) -> Vec<&'static str> {
+    let chosen = vm["_annotations"][PROTOCOLS].as_str();
+    let has = |name: &&str| {
+        chosen.map_or(*name == "vnc" || vm.text("display/type") == *name, |it| it.split(',').any(|it| it == *name))
+    };
+    IDS.into_iter().map(|(name, _)| name).filter(|_| vm["_has_screen"] == true).filter(has).collect()
+}
+
 async fn list(call: Call) -> Result<Vec<Value>> {
-    let display = &call.parent["display"];
-    let console = json!({
-        "id": VNC_ID, "protocol": "vnc", "address": display["address"], "port": display["port"],
-        "vm": reference("vms", call.parent.id()),
+    let own = protocols(&call.parent);
+    let consoles = IDS.into_iter().filter(|(name, _)| own.contains(name)).map(|(name, id)| {
+        // A SPICE client could not use the port.
+        let display = if name == "vnc" { &call.parent["display"] } else { &Value::Null };
+        json!({
+            "id": id, "protocol": name, "address": display["address"], "port": display["port"],
+            "vm": reference("vms", call.parent.id()),
+        })
     });
-    Ok((call.parent["_has_screen"] == true).then_some(console).into_iter().collect())
+    Ok(consoles.collect())
+}
+
+async fn set(call: &Call, protocol: &str, is_present: bool) -> Result {
+    let others = protocols(&call.parent).into_iter().filter(|name| *name != protocol);
+    let all: Vec<_> = others.chain(is_present.then_some(protocol)).collect();
+    let text = if all.is_empty() { "none".to_owned() } else { all.join(",") };
+    super::vm::annotate(call, call.parent.id(), json!({PROTOCOLS: text})).await
+}
+
+async fn add(call: Call) -> Result<String> {
+    let chosen = call.input.choice("protocol", &IDS.map(|it| (it.0, it)))?;
+    let (protocol, id) = chosen.ok_or_else(|| call.input.missing("protocol"))?;
+    call.input.drop_unchanged(&json!({"id": id}));
+    if call.parent["_has_screen"] != true {
+        return Err(Fault::conflict("the VM boots a kernel directly, so it has no display; use its serial console"));
+    }
+    set(&call, protocol, true).await.map(|()| id.to_owned())
 }
 
 pub(super) fn ticket(call: &Call, vm: &Value) -> Result<Value> {
@@ -42,7 +75,7 @@ pub(super) fn ticket(call: &Call, vm: &Value) -> Result<Value> {
             "console tickets are off on this host; set `vnc_port` under `[ovirt]` in hostd.toml",
         ));
     }
-    if vm["display"]["port"].is_null() {
+    if vm["display"]["port"].is_null() || protocols(vm).is_empty() {
         return Err(Fault::conflict("the VM is not running, or has no graphical console"));
     }
     let value = call.backend.console_ticket(vm.id(), Duration::from_secs(expiry))?;

@@ -4,6 +4,7 @@ use hostd_api::data_center::DataCenterView;
 use serde_json::{Value, json};
 use statemachine::DataCenterId;
 
+use super::{mac_pools, qos, records};
 use crate::call::Call;
 use crate::collection::Collection;
 use crate::search::Field::{Choice, Text};
@@ -20,16 +21,10 @@ pub(super) fn collections() -> Vec<Collection> {
             ("storage", Text("_storage")),
             ("status", Choice("status", STATUSES)),
         ])
-        .constants(json!({
-            "local": false, "quota_mode": "enabled", "storage_format": "v5", "version": version(),
-            "supported_versions": {"version": [version()]},
-        }))
-        .annotated(&["description", "comment", "version/major", "version/minor"])
+        .constants(json!({"supported_versions": {"version": [version()]}}))
         .on_add(add)
-        .on_update(
-            |call: Call| async move { call.patch(&path(&call), json!({"name": call.input.word("name")?})).await },
-        )
-        .on_remove(|call: Call| async move { call.delete(&path(&call)).await });
+        .on_update(update)
+        .on_remove(remove);
     vec![data_centers]
 }
 
@@ -63,4 +58,29 @@ async fn list(call: Call) -> Result<Vec<Value>> {
 async fn add(call: Call) -> Result<String> {
     let written = call.write("POST", "data-centers", json!({"name": call.input.required("name")?})).await?;
     Ok(call.data_center_reference(DataCenterId(written.seq.0)).id().to_owned())
+}
+
+async fn update(call: Call) -> Result {
+    // The element is also stored, so it must stay in the input.
+    let pool = call.input.peek("mac_pool");
+    let pool = if pool.id().is_empty() { None } else { Some(call.lookup("macpools", pool.id()).await?) };
+    call.patch(&path(&call), json!({"name": call.input.word("name")?})).await?;
+    let Some(pool) = pool else { return Ok(()) };
+    for cluster in call.all_where("clusters", |it| it["data_center"].id() == call.item.id()).await? {
+        mac_pools::assign(&call, cluster.id(), &pool).await?;
+    }
+    Ok(())
+}
+
+async fn remove(call: Call) -> Result {
+    // A data center with clusters or storage domains is never removed.
+    call.input.accept_hints(&["?force"]);
+    call.delete(&path(&call)).await?;
+    // One that a vNIC profile has stays, because the profile belongs to the whole site.
+    let profiles = call.all("vnicprofiles").await?;
+    let is_unused = |qos: &&Value| profiles.values().all(|it| it["qos"].id() != qos.id());
+    for qos in qos::all(&call).await?.iter().filter(|it| it["_data_center"] == call.item.id()).filter(is_unused) {
+        records::remove(&call, qos::KIND, qos.id()).await?;
+    }
+    Ok(())
 }

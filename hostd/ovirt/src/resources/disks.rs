@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use hostd_api::annotations::AnnotationsView;
-use hostd_api::storage::{DiskStatus, DiskView};
+use hostd_api::project::ProjectObjectKind;
+use hostd_api::storage::{DiskStatus, DiskView, DomainView};
 use serde_json::{Value, json};
 use statemachine::state::Annotations;
 use statemachine::storage::{Allocation, DiskContent};
 use statemachine::view::VmStatus;
 
+use super::disk_profiles::PROFILE;
 use super::vm::Vm;
-use super::{MIB, ZERO_ID, annotation};
+use super::{MIB, ZERO_ID, annotation, data_centers, disk_profiles, storage_domains};
 use crate::call::{Call, is_blank, with_prefix};
 use crate::collection::Collection;
 use crate::search::Field::{Choice, Number, Text};
@@ -19,11 +21,13 @@ use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
 /// oVirt's alias, which need not be unique. It applies while the disk has the name in [`ALIAS_OF`].
-const ALIAS: &str = "ovirt/alias";
-const ALIAS_OF: &str = "ovirt/alias_of";
-const DESCRIPTION: &str = "ovirt/description";
+pub(super) const ALIAS: &str = "ovirt/alias";
+pub(super) const ALIAS_OF: &str = "ovirt/alias_of";
+pub(super) const DESCRIPTION: &str = "ovirt/description";
 /// The requested size. It applies while it rounds up to the disk's, or Terraform would replace the disk.
 const SIZE: &str = "ovirt/size";
+/// Set for a preallocated disk that was requested as `cow`. Quorate preallocates only raw files.
+const PREALLOCATED_COW: &str = "ovirt/preallocated_cow";
 /// Followed by the id of a VM to which the disk has an inactive attachment.
 pub(super) const INACTIVE_IN: &str = "ovirt/inactive_in/";
 pub(super) const FORMATS: &[(&str, bool)] = &[("cow", true), ("raw", false)];
@@ -49,21 +53,48 @@ pub(super) fn collections() -> Vec<Collection> {
         .on_update(update)
         .on_remove(remove)
         .action("copy", copy)
-        .action("move", relocate);
-    let of_domain =
-        |call: Call| async move { call.all_where("disks", |it| it["_storage"] == call.parent["name"]).await };
-    vec![disks, Collection::new("storagedomains/*/disks", "disk", of_domain).on_remove(remove)]
+        .action("move", relocate)
+        .action("sparsify", |_| async {
+            Err(Fault::bad_request(
+                "Quorate does not read a disk's file systems to find free space; set `pass_discard` on the \
+                 attachment, and run `fstrim` in the guest",
+            ))
+        });
+    let files = |call: Call| async move {
+        let file = |it: &Value| json!({"id": it.id(), "name": it["name"], "type": "iso"});
+        Ok(of_domain(call).await?.iter().filter(|it| it["content_type"] == "iso").map(file).collect())
+    };
+    vec![
+        disks,
+        Collection::new("storagedomains/*/disks", "disk", of_domain).on_remove(remove),
+        Collection::new("storagedomains/*/files", "file", files),
+    ]
+}
+
+/// `quorate storage import` registers all disks that it finds.
+async fn of_domain(call: Call) -> Result<Vec<Value>> {
+    let is_listed = !call.query.flags.contains(&"unregistered");
+    call.all_where("disks", |it| is_listed && it["_storage"] == call.parent["name"]).await
+}
+
+pub(super) fn format_elements(allocation: Allocation) -> Value {
+    let format = super::name_in(FORMATS, allocation == Allocation::Thin);
+    json!({"format": format, "sparse": allocation != Allocation::Preallocated})
 }
 
 pub(super) fn constants() -> Value {
-    json!({"storage_type": "image", "backup": "incremental", "propagate_errors": false})
+    json!({"storage_type": "image", "propagate_errors": false})
 }
 
 async fn render(call: &Call, disk: &DiskView, annotations: &Annotations) -> Result<Value> {
     let name = annotations.get(ALIAS).filter(|_| annotations.get(ALIAS_OF) == Some(&disk.name)).unwrap_or(&disk.name);
-    let domains = call.all("storagedomains").await?;
-    let domain = domains.values().find(|it| it["name"] == disk.storage);
-    let allocation = disk.layers.first().map_or(Allocation::Thin, |top| top.allocation);
+    // The items of `storagedomains` would cost a list of all disks.
+    let (domains, owners) = (call.read_list::<DomainView>("storage").await?, data_centers::views(call).await?);
+    let domain = domains.iter().find(|it| it.name == disk.storage);
+    let mut format = format_elements(disk.layers.first().map_or(Allocation::Thin, |top| top.allocation));
+    if format["sparse"] == false && annotations.contains_key(PREALLOCATED_COW) {
+        format["format"] = "cow".into();
+    }
     let status = match disk.status {
         DiskStatus::Ok => "ok",
         DiskStatus::Locked => "locked",
@@ -73,22 +104,25 @@ async fn render(call: &Call, disk: &DiskView, annotations: &Annotations) -> Resu
     let allocated = disk.layers.iter().map(|it| it.allocated_bytes).sum::<Option<u64>>().unwrap_or(disk.bytes);
     let requested = annotations.get(SIZE).and_then(|text| text.parse::<u64>().ok());
     let size = requested.filter(|bytes| disk.bytes.checked_sub(*bytes).is_some_and(|padding| padding < MIB));
+    let profile = disk_profiles::of_disk(call, annotations, domain.map(|it| it.id.to_string())).await?;
     let mut all_vms = disk.vms.clone();
     for (vm, _) in with_prefix(annotations, INACTIVE_IN).collect::<Vec<_>>() {
         all_vms.extend(if_visible(Vm::load(call, vm).await)?.map(|vm| vm.name.clone()));
     }
-    Ok(json!({
+    Ok(format.merged(json!({
         "id": disk.id, "name": name, "alias": name, "_name": disk.name, "status": status, "content_type": disk.content,
         "description": annotations.get(DESCRIPTION).map_or("", String::as_str),
         "provisioned_size": size.unwrap_or(disk.bytes), "actual_size": allocated, "total_size": allocated,
-        "format": super::name_in(FORMATS, allocation == Allocation::Thin),
-        "sparse": allocation != Allocation::Preallocated,
+        "backup": if disk.shareable || disk.content != DiskContent::Data { "none" } else { "incremental" },
         "shareable": disk.shareable, "wipe_after_delete": disk.wipe, "image_id": disk.layers.first().map(|top| top.id),
-        "storage_domains": {"storage_domain": domain.map(|it| [reference("storagedomains", it.id())])},
-        "_storage": disk.storage, "_data_center": domain.map(|it| &it["_data_center"]),
+        "storage_domains": {"storage_domain": domain.map(|it| [reference("storagedomains", it.id)])},
+        "disk_profile": profile, "_storage": disk.storage,
+        "quota": super::quotas::of(call, ProjectObjectKind::Disk, &disk.id.to_string()).await?,
+        "_data_center": owners.iter().find(|it| it.storage.contains(&disk.storage)).map(|it| &it.name),
+        "_layers": disk.layers.iter().map(|it| it.id).collect::<Vec<_>>(),
         "_vms": disk.vms, "_all_vms": all_vms, "_vm_count": all_vms.len(),
         "_bytes": disk.bytes, "_template": disk.template,
-    }))
+    })))
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
@@ -109,11 +143,6 @@ async fn get(call: Call) -> Result<Value> {
         return Err(Fault::not_found("disk", call.item.id()));
     }
     render(&call, &disk, &call.annotations(&format!("disk/{}", disk.id)).await?).await
-}
-
-/// The disks with these names in Quorate.
-pub(super) async fn named(call: &Call, names: &Value) -> Result<Vec<Value>> {
-    call.all_where("disks", |disk| names.elements().contains(&disk["_name"])).await
 }
 
 /// Consumes the alias. Returns a free name for the disk, and the annotations that keep the alias if it differs.
@@ -138,22 +167,25 @@ pub(super) async fn read_domain(call: &Call, disk: &str) -> Result<Option<String
         [first, ..] => first.clone(),
         [] => format!("{disk}storage_domain"),
     };
-    Ok(call.referenced(&path, "storagedomains").await?.map(|domain| domain.id().to_owned()))
+    let domain = call.referenced(&path, "storagedomains").await?;
+    domain.map(|domain| storage_domains::require_data(&call.input, &path, &domain)).transpose()
+}
+
+async fn read_target(call: &Call) -> Result<String> {
+    read_domain(call, "").await?.ok_or_else(|| call.input.missing("storage_domain"))
 }
 
 pub(super) async fn add(call: Call) -> Result<String> {
     let input = &call.input;
-    input.accept_hints(&["initial_size", "backup", "qcow_version"]);
-    if input.has("lun_storage") {
-        return Err(input.invalid("lun_storage", "is not supported; attach the device with `quorate vm hotplug`"));
+    if input.has("lun_storage/logical_units/logical_unit") {
+        // A LUN has no size in the request, and the table has the real reason to reject it.
+        call.finish_input()?;
     }
     let is_iso = input.choice("content_type", &[("data", false), ("iso", true)])?.unwrap_or(false);
-    let allocation = match (input.choice("format", FORMATS)?, input.flag("sparse")?) {
-        (Some(true), Some(false)) => {
-            return Err(input.invalid("sparse", "must be true for `cow`; use `raw` to preallocate"));
-        }
-        (Some(true), _) => Some(Allocation::Thin),
+    let is_cow = input.choice("format", FORMATS)?;
+    let allocation = match (is_cow, input.flag("sparse")?) {
         (_, Some(false)) => Some(Allocation::Preallocated),
+        (Some(true), _) => Some(Allocation::Thin),
         (Some(false), _) => Some(Allocation::Sparse),
         (None, _) => None,
     };
@@ -161,35 +193,48 @@ pub(super) async fn add(call: Call) -> Result<String> {
     let ((name, annotations), domain) = (read_name(&call, Some(&default)).await?, read_domain(&call, "").await?);
     let description = annotation(input, "description")?.filter(|text| !text.is_empty());
     let bytes = input.number::<u64>("provisioned_size")?.ok_or_else(|| input.missing("provisioned_size"))?;
+    let quota = super::quotas::read(&call, "quota").await?;
+    let profile = disk_profiles::read(&call, domain.as_deref()).await?;
     let size = (!bytes.is_multiple_of(MIB)).then(|| bytes.to_string());
     let body = json!({
         "id": input.uuid("id")?, "name": name, "storage": domain, "allocation": allocation,
         "bytes": bytes, "shareable": input.flag("shareable")?, "wipe": input.flag("wipe_after_delete")?,
     });
-    let annotations = annotations.merged(json!({DESCRIPTION: description, SIZE: size}));
+    let annotations = annotations.merged(json!({DESCRIPTION: description, SIZE: size, PROFILE: profile}));
     // The operator of a domain may create a disk, but neither annotate nor delete it.
     if !is_blank(&annotations)
         && let Err(Fault { status: 403, detail }) =
             call.patch(&format!("disks/{ZERO_ID}/annotations"), json!({"dry_run": true})).await
     {
-        let what = "a description, an alias that is not a free name, or a size that is not whole MiB";
+        let what = "a description, a disk profile, an alias that is not a free name, or a size that is not whole MiB";
         return Err(Fault::new(403, format!("cannot store {what}: {detail}")));
     }
-    let id = call.start_job(if is_iso { "iso-images" } else { "disks" }, body).await?;
-    match annotate(&call, &id, annotations).await {
-        Ok(()) => Ok(id),
-        Err(fault) => Err(call.undo_creation(&format!("disks/{id}"), fault).await),
+    let project = super::quotas::parameter(&call, quota.as_ref()).await?;
+    let id = call.start_job(&format!("{}{project}", if is_iso { "iso-images" } else { "disks" }), body).await?;
+    if let Err(fault) = annotate(&call, &id, annotations).await {
+        return Err(call.undo_creation(&format!("disks/{id}"), fault).await);
     }
+    if is_cow == Some(true) && allocation == Some(Allocation::Preallocated) {
+        // Without the right to annotate, the disk shows its real format.
+        if_visible(annotate(&call, &id, json!({PREALLOCATED_COW: "true"})).await)?;
+    }
+    Ok(id)
 }
 
 pub(super) async fn update(call: Call) -> Result {
     let (input, path) = (&call.input, format!("disks/{}", call.item.id()));
     // Ansible sends its defaults for these with every change, and then moves the disk with a separate request.
-    input.accept_hints(&["initial_size", "backup", "qcow_version", "format", "sparse", "storage_domains"]);
+    input.accept_hints(&["format", "sparse", "storage_domains"]);
     let (name, annotations) = read_name(&call, None).await?;
     let mut annotations = annotations.merged(json!({DESCRIPTION: annotation(input, "description")?}));
+    // Ansible names the profile of the target domain before it moves the disk.
+    annotations[PROFILE] = disk_profiles::read(&call, None).await?.into();
     let change = json!({"name": name, "wipe": input.flag("wipe_after_delete")?});
-    if let Some(bytes) = input.number::<u64>("provisioned_size")? {
+    let (quota, bytes) = (super::quotas::read(&call, "quota").await?, input.number::<u64>("provisioned_size")?);
+    if let Some(quota) = quota {
+        super::quotas::assign(&call, ProjectObjectKind::Disk, call.item.id(), &quota).await?;
+    }
+    if let Some(bytes) = bytes {
         call.run_job("POST", &format!("{path}/resize"), json!({"bytes": bytes})).await?;
         annotations[SIZE] = bytes.to_string().into();
     }
@@ -206,7 +251,19 @@ async fn remove(call: Call) -> Result {
             return super::vm::attachments::delete_disk(&call, &vm, id).await;
         }
     }
+    if call.item["_vms"].elements().is_empty() {
+        return delete_detached(&call, id).await;
+    }
     call.delete(&format!("disks/{id}")).await
+}
+
+/// As in oVirt, the disk also leaves the snapshots and checkpoints that have it.
+pub(super) async fn delete_detached(call: &Call, id: &str) -> Result {
+    match call.delete(&format!("disks/{id}")).await {
+        // This needs more rights and a higher feature level, so it is the second choice.
+        Err(Fault { status: 409, .. }) => call.delete(&format!("disks/{id}/with-snapshots")).await,
+        deleted => deleted,
+    }
 }
 
 async fn copy(call: Call) -> Result {
@@ -215,13 +272,16 @@ async fn copy(call: Call) -> Result {
             "a template's disk is on one domain; name the other domain when you create a VM",
         ));
     }
-    let domain = call.required_reference("storage_domain", "storagedomains").await?;
+    let domain = read_target(&call).await?;
+    call.input.accept_hints(&["disk_profile", "quota"]);
     let (name, annotations) = read_name(&call.part("disk", json!({})), Some(call.item.text("name"))).await?;
-    let id = call.start_job("disks", json!({"name": name, "copy_of": call.item.id(), "storage": domain.id()})).await?;
+    let id = call.start_job("disks", json!({"name": name, "copy_of": call.item.id(), "storage": domain})).await?;
+    crate::stored::copy(&call, "disk", call.item.id(), &id).await?;
     annotate(&call, &id, annotations).await
 }
 
 async fn relocate(call: Call) -> Result {
-    let domain = call.required_reference("storage_domain", "storagedomains").await?;
-    call.start_job(&format!("disks/{}/move", call.item.id()), json!({"storage": domain.id()})).await.map(drop)
+    let domain = read_target(&call).await?;
+    call.input.accept_hints(&["disk_profile", "quota"]);
+    call.start_job(&format!("disks/{}/move", call.item.id()), json!({"storage": domain})).await.map(drop)
 }

@@ -4,12 +4,12 @@ use hostd_api::Problem;
 use hostd_api::event::{EventView, SSE_CLOSED, SSE_EVENT};
 use hostd_api::read::List;
 use serde_json::{Value, json};
-use statemachine::HostId;
+use statemachine::{HostId, Seq};
 
-use super::users;
+use super::{external_events, users};
 use crate::call::Call;
 use crate::collection::Collection;
-use crate::search::Field::{Choice, Number, Text};
+use crate::search::Field::{Level, Number, Text, Time};
 use crate::site::{decode, if_visible};
 use crate::wire::{Tree, reference, time};
 use crate::{Fault, Result, Site};
@@ -20,7 +20,8 @@ const DEFAULT_MAX: usize = 1000;
 /// How many batches before the newest one a request reads at most.
 const WINDOW_MAX: u64 = 1 << 17;
 
-/// Kind, a condition on the event's data as `member=value`, code, severity, text. The first match applies.
+/// Kind, a condition on the event's data as `member=value`, code, severity, text. The first match applies. An external
+/// event has its own code, severity and text.
 const CODES: &[(&str, &str, u16, &str, &str)] = &[
     ("VmDefined", "", 34, "normal", "VM {vm} was created."),
     ("VmSpecChanged", "", 35, "normal", "The configuration of VM {vm} was updated."),
@@ -49,21 +50,30 @@ const CODES: &[(&str, &str, u16, &str, &str)] = &[
     ("HostRecovered", "", 13, "normal", "Host {host} responds again."),
     ("HostMaintenanceRequested", "", 600, "normal", "Host {host} was switched to maintenance."),
     ("HostActivated", "", 16, "normal", "Host {host} was activated."),
+    ("HostUpgradeBegan", "", 840, "normal", "The upgrade of host {host} has started."),
+    ("HostUpgradeEnded", "failure=", 842, "normal", "The upgrade of host {host} has completed."),
+    ("HostUpgradeEnded", "", 841, "error", "The upgrade of host {host} has failed."),
     ("SpmGranted", "", 204, "normal", "Host {host} is the SPM."),
     ("SignedIn", "", 30, "normal", "A user has signed in."),
+    (external_events::KIND, "", 0, "", ""),
 ];
 
 pub(super) fn collections() -> Vec<Collection> {
-    let events = Collection::new("events", "event", list).on_get(get).searched_by(&[
+    let events = Collection::new("events", "event", list).on_get(get).on_add(external_events::add).searched_by(&[
         ("type", Number("code")),
-        ("severity", Choice("severity", "normal warning error alert")),
-        ("time", Number("time/_time")),
+        ("severity", Level("severity", "normal warning error alert")),
+        ("time", Time("time")),
         ("message", Text("description")),
         ("vm", Text("vm/name")),
         ("vm.id", Text("vm/id")),
         ("host", Text("host/name")),
         ("host.id", Text("host/id")),
         ("correlation_id", Text("correlation_id")),
+        ("origin", Text("origin")),
+        ("custom_event_id", Number("custom_id")),
+        ("event_vm", Text("vm/name")),
+        ("event_host", Text("host/name")),
+        ("usrname", Text("_user_names")),
     ]);
     vec![events]
 }
@@ -97,7 +107,11 @@ pub(super) fn correlation_id(event: &EventView) -> Option<&str> {
 }
 
 fn index(event: &EventView) -> u64 {
-    event.seq.0 * PER_BATCH + u64::from(event.position)
+    first_index(event.seq) + u64::from(event.position)
+}
+
+pub(super) fn first_index(seq: Seq) -> u64 {
+    seq.0 * PER_BATCH
 }
 
 async fn newest_seq(site: &Site) -> Result<u64> {
@@ -113,7 +127,7 @@ async fn shown_after(site: &Site, seq: u64) -> Result<Vec<EventView>> {
 async fn render(call: &Call, event: &EventView) -> Result<Option<Value>> {
     let data = &event.data;
     let holds =
-        |it: &str| it.split_once('=').is_none_or(|(path, value)| data.at(path).scalar().as_deref() == Some(value));
+        |it: &str| it.split_once('=').is_none_or(|(path, value)| data.at(path).scalar().unwrap_or_default() == value);
     let found = CODES.iter().find(|(kind, condition, ..)| *kind == event.kind && holds(condition));
     let Some((_, _, code, severity, text)) = found else { return Ok(None) };
     let (mut vm, mut host) = (Value::Null, Value::Null);
@@ -128,12 +142,14 @@ async fn render(call: &Call, event: &EventView) -> Result<Option<Value>> {
         host["name"] = call.all("hosts").await?.get(host.id()).map_or(&host["id"], |it| &it["name"]).clone();
     }
     let text = text.replace("{vm}", vm.text("name")).replace("{host}", host.text("name"));
-    Ok(Some(json!({
+    let (user, detail) = (event.actor.strip_prefix("user/"), data["detail"].as_str().or(data["failure"].as_str()));
+    let item = json!({
         "id": index(event).to_string(), "index": index(event), "code": code, "severity": severity, "origin": "oVirt",
-        "description": format!("{text} {}", data.text("detail")).trim(), "time": time(event.at), "vm": vm, "host": host,
-        "correlation_id": correlation_id(event),
-        "user": event.actor.strip_prefix("user/").map(|name| reference("users", users::user_id(name))),
-    })))
+        "description": format!("{text} {}", detail.unwrap_or_default()).trim(), "time": time(event.at),
+        "vm": vm, "host": host, "correlation_id": correlation_id(event),
+        "user": user.map(|name| reference("users", users::user_id(name))), "_user_names": user.map(users::spellings),
+    });
+    Ok(Some(if event.kind == external_events::KIND { item.merged(external_events::render(call, event)) } else { item }))
 }
 
 /// Newest first. The log can only be read forward, so the window grows until it has enough events.
@@ -141,7 +157,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     let (query, newest) = (&call.query, newest_seq(&call).await?);
     let from = query.from.unwrap_or(0);
     let oldest = (from / PER_BATCH).saturating_sub(1).max(newest.saturating_sub(WINDOW_MAX));
-    let is_newest_first = matches!(query.search.order, None | Some((Number("time/_time"), true)));
+    let is_newest_first = matches!(query.search.order, None | Some((Time("time"), true)));
     let size = query.max.or(query.from.is_none().then_some(DEFAULT_MAX)).filter(|_| is_newest_first);
     let wanted = size.unwrap_or(usize::MAX).saturating_mul(query.search.page.unwrap_or(1));
     let (mut found, mut window, mut before) = (Vec::new(), 256, u64::MAX);

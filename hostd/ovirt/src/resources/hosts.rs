@@ -1,46 +1,57 @@
-//! Hosts, their NICs and their fence agents.
+//! Hosts, with their upgrades.
 
 use std::net::SocketAddr;
 
-use hostd_api::host::{FenceDeviceTestResult, HostView};
+use hostd_api::host::HostView;
 use hostd_api::uuids::{self, SeqEntityKind};
+use hostd_api::vm::VmView;
 use serde_json::{Value, json};
-use statemachine::state::{PowerAction, PowerOutcome};
+use statemachine::state::{PowerAction, PowerOutcome, UpgradeStep};
 use statemachine::view::HostStatus;
 
-use super::{MIB, data_centers};
-use crate::call::Call;
+use super::{MIB, data_centers, fence_agents, host_hardware, host_network_setup, statistics, vm};
+use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
 use crate::search::Field::{Choice, Number, Text};
-use crate::site::{decode, encoded, id_of};
-use crate::wire::{Tree, reference};
+use crate::site::{encoded, if_visible};
+use crate::wire::Tree;
 use crate::{Fault, Result};
 
 const STATUSES: &str = "up down initializing preparing_for_maintenance maintenance connecting non_responsive \
                         non_operational error installing install_failed reboot unassigned";
+/// The annotation with the version that the host had at its last `upgradecheck`.
+const CHECKED_VERSION: &str = "upgrade_check";
+/// The annotation of a host that this API has upgraded, and not activated since.
+const UPGRADE_ORDERED: &str = "upgrade_ordered";
+/// The annotation of a host that a client has added.
+const ADOPTED: &str = "adopted";
+/// Clients repeat these parameters of an installation, which a host that has joined does not need.
+const INSTALLATION: [&str; 3] = ["root_password", "ssh", "override_iptables"];
 
 pub(super) fn collections() -> Vec<Collection> {
     let hosts = Collection::new("hosts", "host", list)
+        .on_get(get)
         .searched_by(&[
             ("status", Choice("status", STATUSES)),
             ("cluster", Text("_cluster")),
             ("datacenter", Text("_data_center")),
             ("address", Text("address")),
             ("active_vms", Number("summary/active")),
-            // No host has these.
-            ("tag", Text("_tags")),
+            ("update_available", Choice("update_available", "true false")),
+            ("external_status", Choice("external_status", "ok info warning error failure")),
+            // No host has one.
             ("hw_id", Text("hardware_information/uuid")),
         ])
-        .constants(json!({
-            "external_status": "ok", "os": {"custom_kernel_cmdline": ""}, "update_available": false,
-            "hosted_engine": {"configured": false, "active": false},
-        }))
-        .annotated(&["comment"])
+        // oVirt's type for a general-purpose operating system.
+        .constants(json!({"type": "rhel", "hosted_engine": {"configured": false, "active": false}}))
+        .on_add(adopt)
         .on_update(update)
         .on_remove(|call: Call| async move { call.delete(&path(&call.item)).await })
-        .action("activate", |call: Call| async move { call.post(&(path(&call.item) + "/activate"), json!({})).await })
+        .action("activate", activate)
         .action("deactivate", deactivate)
-        .action_with_result("fence", fence)
+        .action_with_result("fence", fence_agents::fence)
+        .action_with_result("iscsidiscover", host_hardware::discover_targets)
+        .action_with_result("discoveriscsi", host_hardware::discover_targets)
         // Every host logs in when the domain is added, whose request repeats the target.
         .action("iscsilogin", |call: Call| async move {
             call.input.accept_hints(&["iscsi"]);
@@ -48,9 +59,11 @@ pub(super) fn collections() -> Vec<Collection> {
         })
         // Hosts report each change by themselves.
         .action("refresh", |_| async { Ok(()) })
+        .action("setupnetworks", host_network_setup::setup)
+        .action("commitnetconfig", host_network_setup::commit)
+        .action("upgradecheck", check_upgrade)
         .action("upgrade", upgrade);
-    let agents = Collection::new("hosts/*/fenceagents", "agent", agents).on_add(add_agent).on_remove(remove_agent);
-    vec![hosts, agents, Collection::new("hosts/*/nics", "host_nic", nics)]
+    vec![hosts]
 }
 
 pub(super) fn path(host: &Value) -> String {
@@ -70,54 +83,101 @@ pub(super) async fn chosen(call: &Call, path: &str) -> Result<Option<String>> {
     }
 }
 
-fn status(host: &HostView) -> &'static str {
+/// Clients wait for an upgrade by the status, so `is_ordered` also shows its failure there.
+fn status(host: &HostView, is_ordered: bool) -> &'static str {
     let order = host.power_order.as_ref();
     let is_off = order.is_some_and(|it| it.action == PowerAction::Off && it.outcome == Some(PowerOutcome::Done));
-    match host.status {
-        HostStatus::Maintenance | HostStatus::Connecting | HostStatus::NonResponsive if is_off => "down",
-        HostStatus::Initializing => "initializing",
-        HostStatus::Up => "up",
-        HostStatus::PreparingForMaintenance => "preparing_for_maintenance",
-        HostStatus::Maintenance => "maintenance",
-        HostStatus::Connecting => "connecting",
-        HostStatus::NonResponsive => "non_responsive",
-        HostStatus::NonOperational => "non_operational",
+    let is_silent = matches!(host.status, HostStatus::Connecting | HostStatus::NonResponsive);
+    match (host.status, &host.upgrade) {
+        (HostStatus::Maintenance | HostStatus::Connecting | HostStatus::NonResponsive, _) if is_off => "down",
+        (_, Some(UpgradeStep::UnderWay { .. })) if is_silent => "reboot",
+        (_, Some(UpgradeStep::UnderWay { .. })) => "installing",
+        (_, Some(UpgradeStep::Waits)) if is_ordered && !is_silent => "installing",
+        (_, Some(UpgradeStep::Failed(_))) if is_ordered && !is_silent => "install_failed",
+        (HostStatus::Initializing, _) => "initializing",
+        (HostStatus::Up, _) => "up",
+        (HostStatus::PreparingForMaintenance, _) => "preparing_for_maintenance",
+        (HostStatus::Maintenance, _) => "maintenance",
+        (HostStatus::Connecting, _) => "connecting",
+        (HostStatus::NonResponsive, _) => "non_responsive",
+        (HostStatus::NonOperational, _) => "non_operational",
     }
 }
 
+/// The numbers of a version such as `0.4.1-dev`.
+fn version_numbers(version: &str) -> Vec<u32> {
+    version.split(['.', '-']).map_while(|number| number.parse().ok()).collect()
+}
+
+/// The source and the target of each migration. There are at most a few in each cluster.
+async fn migrating_hosts(call: &Call) -> Result<Vec<String>> {
+    let mut hosts = Vec::new();
+    for id in vm::ids(call, "status=MigratingFrom or status=MigratingTo").await? {
+        let vm = if_visible(call.read_item::<VmView>(&format!("vms/{id}")).await)?;
+        hosts.extend(vm.and_then(|it| it.migration).into_iter().flat_map(|it| [it.from, it.to]));
+    }
+    Ok(hosts)
+}
+
 async fn list(call: Call) -> Result<Vec<Value>> {
-    let mut all = Vec::new();
-    for host in call.read_list::<HostView>("hosts").await?.iter() {
+    let (hosts, annotations) = (call.read_list::<HostView>("hosts").await?, call.site_annotations().await?);
+    let (mut all, migrating) = (Vec::new(), migrating_hosts(&call).await?);
+    let newest = hosts.iter().map(|it| version_numbers(&it.version)).max().unwrap_or_default();
+    for host in hosts.iter() {
         let (address, machine) = (host.address.parse::<SocketAddr>().ok(), host.machine.clone().unwrap_or_default());
         let (sockets, cores) = (machine.sockets.max(1), machine.cores.max(1));
         let threads = (host.capacity.cpu_threads / u32::from(cores)).max(1);
         let data_center = data_centers::of_cluster(&call, &host.cluster_name).await?.map(|it| it.name);
         let has_kdump = host.fence_devices.iter().any(|device| device.agent == "fence_kdump");
-        all.push(call.host_reference(host.id).merged(json!({
-            "name": host.name, "_key": host.name, "status": status(host), "_labels": host.labels,
+        let (own, version) = (call.host_reference(host.id), version_numbers(&host.version));
+        let stored = |name| annotations.get(&annotation_key(own.id(), name));
+        let failure = if let Some(UpgradeStep::Failed(why)) = &host.upgrade { Some(why) } else { None };
+        let elements = json!({
+            "name": host.name, "_key": host.name, "_number": host.id, "_labels": host.labels,
+            "status": status(host, stored(UPGRADE_ORDERED).is_some()), "status_detail": failure,
+            "_responds": !matches!(host.status, HostStatus::Connecting | HostStatus::NonResponsive),
             "address": address.map(|it| it.ip()), "port": address.map(|it| it.port()),
             "cluster": call.cluster_reference(host.cluster), "_cluster": host.cluster_name, "_data_center": data_center,
             "memory": machine.memory_mib.max(host.capacity.memory_mib) * MIB,
             "max_scheduling_memory": host.capacity.memory_mib.saturating_sub(host.usage.memory_mib) * MIB,
             "cpu": {"topology": {"sockets": sockets, "cores": (cores / sockets).max(1), "threads": threads}},
+            "numa_supported": host.numa_nodes.len() > 1,
             "os": {"type": machine.os, "version": {"full_version": machine.kernel}},
-            "version": {"full_version": host.version},
+            "version": {
+                "full_version": host.version, "major": version.first(), "minor": version.get(1),
+                "build": version.get(2),
+            },
+            "update_available": version < newest || failure.is_some() || stored(CHECKED_VERSION) == Some(&host.version),
             "hardware_information": {
                 "manufacturer": machine.manufacturer, "product_name": machine.product, "serial_number": machine.serial,
+                "version": machine.product_version,
             },
-            "power_management": {"enabled": !host.fence_devices.is_empty(), "kdump_detection": has_kdump},
+            "power_management": {
+                "enabled": host.fence_devices.len() > usize::from(has_kdump), "kdump_detection": has_kdump,
+            },
             "spm": {"priority": host.spm_priority, "status": if host.spm { "spm" } else { "none" }},
-            "summary": {"active": host.usage.vms, "total": host.usage.vms},
-        })));
+            "summary": {
+                "active": host.usage.vms, "total": host.usage.vms,
+                "migrating": migrating.iter().filter(|it| **it == host.name).count(),
+            },
+        });
+        all.push(own.merged(elements));
     }
     Ok(all)
 }
 
-async fn update(call: Call) -> Result {
-    // Ansible repeats the parameters of the installation.
-    call.input.accept_hints(&["root_password", "ssh", "override_iptables"]);
-    call.input.drop_unchanged(&json!({"address": call.item["name"]}));
-    let change = json!({"name": call.input.word("name")?, "spm_priority": call.input.number::<i8>("spm/priority")?});
+/// Adds the CPU's name, which takes a request to the host.
+async fn get(call: Call) -> Result<Value> {
+    let host = list(call.clone()).await?.into_iter().find(|it| it.id() == call.item.id());
+    let host = host.ok_or_else(|| Fault::not_found("host", call.item.id()))?;
+    let name = statistics::kernel_status(&call, &host).await?.cpu_name.clone();
+    Ok(host.merged(json!({"cpu": {"name": name}})))
+}
+
+/// Applies the name, the cluster and the SPM priority.
+async fn change(call: &Call, name: Option<String>) -> Result {
+    call.input.accept_hints(&INSTALLATION);
+    let change = json!({"name": name, "spm_priority": call.input.number::<i8>("spm/priority")?});
     let cluster = call.referenced("cluster", "clusters").await?;
     if let Some(cluster) = cluster.filter(|it| it.id() != call.item["cluster"].id()) {
         call.write("PUT", &(path(&call.item) + "/cluster"), json!({"cluster": cluster.key()})).await?;
@@ -125,85 +185,59 @@ async fn update(call: Call) -> Result {
     call.patch(&path(&call.item), change).await
 }
 
+async fn update(call: Call) -> Result {
+    // Clients repeat the DNS name with which they have added the host.
+    if call.input.peek("address").as_str().is_some_and(|it| it.parse::<std::net::IpAddr>().is_err()) {
+        call.input.accept_hints(&["address"]);
+    }
+    let (path, is_enabled) = ("power_management/enabled", call.item.at("power_management/enabled") == true);
+    if call.input.flag(path)?.is_some_and(|it| it != is_enabled) {
+        return Err(call.input.invalid(path, "is true while the host has a fence agent; add or remove the agents"));
+    }
+    change(&call, call.input.word("name")?).await
+}
+
+/// Quorate installs no hosts, so this takes the host that has joined with this name or address.
+async fn adopt(call: Call) -> Result<String> {
+    let (name, address) = (call.input.required("name")?, call.input.word("address")?.unwrap_or_default());
+    let (hosts, short_address) = (call.items().await?, address.split('.').next().unwrap_or_default());
+    let is_at_address = |it: &&Value| it["address"] == address || it["name"] == address || it["name"] == short_address;
+    let Some(host) = hosts.iter().find(|it| it["name"] == name).or_else(|| hosts.iter().find(is_at_address)) else {
+        let why = "is of no host of this site, and neither is the address; run `quorate join` on the host first";
+        return Err(call.input.invalid("name", why));
+    };
+    let (key, is_renamed) = (annotation_key(host.id(), ADOPTED), host["name"] != name);
+    if is_renamed && call.site_annotations().await?.contains_key(&key) {
+        return Err(Fault::conflict(format!("host {} has this address; use another address", host.text("name"))));
+    }
+    // Power management follows from the fence agents, which are added later.
+    call.input.accept_hints(&["?reboot", "?activate", "power_management/enabled"]);
+    let call = call.with_item(host.clone());
+    change(&call, is_renamed.then_some(name)).await?;
+    call.annotate_site(json!({key: "true"})).await.map(|()| host.id().to_owned())
+}
+
+async fn activate(call: Call) -> Result {
+    call.post(&(path(&call.item) + "/activate"), json!({})).await?;
+    let is_failed = call.item["status"] == "install_failed";
+    call.annotate_site(json!({annotation_key(call.item.id(), UPGRADE_ORDERED): is_failed.then_some("")})).await
+}
+
 async fn deactivate(call: Call) -> Result {
     call.input.accept_hints(&["reason"]);
     call.post(&(path(&call.item) + "/maintenance"), json!({})).await
 }
 
+/// Only running a host's upgrade command shows whether it finds packages, so a check marks the host as due for one.
+async fn check_upgrade(call: Call) -> Result {
+    call.annotate_site(json!({annotation_key(call.item.id(), CHECKED_VERSION): call.item.at("version/full_version")}))
+        .await?;
+    super::external_events::upgrade_checked(&call, &call.item).await
+}
+
 async fn upgrade(call: Call) -> Result {
-    let reboot = call.input.flag("reboot")?.unwrap_or(true);
-    call.post("site/upgrade", json!({"hosts": [call.item.key()], "reboot": reboot})).await
-}
-
-async fn fence(call: Call) -> Result<Value> {
-    let (types, host) =
-        ([("start", "on"), ("stop", "off"), ("manual", "manual"), ("status", "status")], path(&call.item));
-    match call.input.choice("fence_type", &types)?.ok_or_else(|| call.input.missing("fence_type"))? {
-        "status" => {
-            let tested = call.write_raw("POST", &format!("{host}/fence-devices/test"), json!({})).await?;
-            let mut states: Vec<_> =
-                decode::<Vec<FenceDeviceTestResult>>(&tested)?.into_iter().map(|it| it.power).collect();
-            states.dedup();
-            let status = if let [Some(agreed)] = states[..] { json!(agreed) } else { json!("unknown") };
-            return Ok(json!({"power_management": {"status": status}}));
-        }
-        "manual" => call.post(&format!("{host}/fence"), json!({"is_off": true})).await?,
-        action => call.post(&format!("{host}/power"), json!({"action": action})).await?,
-    }
-    Ok(json!({}))
-}
-
-async fn nics(call: Call) -> Result<Vec<Value>> {
-    let host: HostView = call.read_item(&path(&call.parent)).await?;
-    let nics = host.machine.iter().flat_map(|machine| &machine.nics).map(|nic| {
-        let ip = nic.addresses.iter().find(|it| it.addr().is_ipv4());
-        json!({
-            "id": id_of(format!("host/{}/nic/{}", host.id, nic.name)), "name": nic.name, "mac": {"address": nic.mac},
-            "speed": nic.speed_mbps.map(|mbps| u64::from(mbps) * 1_000_000), "_host": host.name,
-            "ip": ip.map(|ip| json!({"address": ip.addr(), "netmask": ip.netmask(), "version": "v4"})),
-            "host": reference("hosts", call.parent.id()),
-        })
-    });
-    Ok(nics.collect())
-}
-
-fn agent_id(call: &Call, name: &str) -> String {
-    id_of(format!("{}/fence/{name}", call.parent.id()))
-}
-
-async fn agents(call: Call) -> Result<Vec<Value>> {
-    let host: HostView = call.read_item(&path(&call.parent)).await?;
-    let agents = host.fence_devices.into_iter().map(|mut it| {
-        let [address, user, port] = ["ip", "username", "ipport"].map(|name| it.options.remove(name));
-        let options: Vec<_> = it.options.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
-        json!({
-            "id": agent_id(&call, &it.name), "_key": it.name, "type": it.agent.trim_start_matches("fence_"),
-            "address": address, "username": user, "port": port.and_then(|port| port.parse::<u16>().ok()),
-            "order": it.order, "options": {"option": options},
-        })
-    });
-    Ok(agents.collect())
-}
-
-async fn add_agent(call: Call) -> Result<String> {
-    let input = &call.input;
-    let (kind, address) = (input.required("type")?, input.required("address")?);
-    let mut options = json!({"ip": address, "username": input.word("username")?, "ipport": input.word("port")?});
-    for option in input.each("options/option").iter().map(|path| input.part(path)) {
-        options[option.required("name")?] = option.text("value")?.unwrap_or_default().into();
-    }
-    let name = super::dns_label(&format!("{kind}-{address}"));
-    if call.items().await?.iter().any(|agent| agent.key() == name) {
-        return Err(Fault::conflict("the host has a fence agent with this type and address; remove it first"));
-    }
-    let body = json!({
-        "name": name, "agent": format!("fence_{kind}"), "options": options,
-        "secrets": {"password": input.text("password")?}, "order": input.number::<u8>("order")?,
-    });
-    call.post(&(path(&call.parent) + "/fence-devices"), body).await?;
-    Ok(agent_id(&call, &name))
-}
-
-async fn remove_agent(call: Call) -> Result {
-    call.delete(&format!("{}/fence-devices/{}", path(&call.parent), encoded(call.item.key()))).await
+    call.input.accept_hints(&["timeout"]);
+    let (reboot, key) = (call.input.flag("reboot")?.unwrap_or(true), |name| annotation_key(call.item.id(), name));
+    call.post("site/upgrade", json!({"hosts": [call.item.key()], "reboot": reboot})).await?;
+    call.annotate_site(json!({key(CHECKED_VERSION): "", key(UPGRADE_ORDERED): "true"})).await
 }

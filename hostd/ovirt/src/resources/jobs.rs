@@ -1,11 +1,12 @@
-//! Storage jobs. Every other operation has ended when its request returns, or shows in the status of its object.
+//! Storage jobs, and those of clients. Every other operation has ended when its request returns, or shows in the
+//! status of its object.
 
 use std::collections::BTreeMap;
 
 use hostd_api::storage::{JobStatus, JobView};
 use serde_json::{Value, json};
 
-use super::events;
+use super::{events, external_jobs};
 use crate::Result;
 use crate::call::Call;
 use crate::collection::Collection;
@@ -14,10 +15,10 @@ use crate::site::id_of;
 use crate::wire::time;
 
 pub(super) fn collections() -> Vec<Collection> {
-    vec![Collection::new("jobs", "job", list).searched_by(&[
+    external_jobs::with_writes(Collection::new("jobs", "job", list).searched_by(&[
         ("correlation_id", Text("_correlation_id")),
         ("status", Choice("status", "started finished failed aborted unknown")),
-    ])]
+    ]))
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
@@ -40,5 +41,5 @@ async fn list(call: Call) -> Result<Vec<Value>> {
             "auto_cleared": true, "external": false, "_correlation_id": correlation_ids.get(&job.id.0),
         })
     };
-    Ok(jobs.iter().map(render).collect())
+    Ok(jobs.iter().map(render).chain(external_jobs::items(&call, "").await?).collect())
 }

@@ -1,29 +1,36 @@
-//! Affinity labels. A VM runs only on hosts that have all of its labels.
+//! Affinity labels. A label with an implicit affinity group is a label of Quorate's scheduler, so its VMs run only on
+//! its hosts. Any other label restricts nothing until an affinity group refers to it.
 
 use std::collections::BTreeSet;
 
+use hostd_api::vm::VmView;
 use serde_json::{Value, json};
 
 use super::catalogs::named;
-use super::hosts;
-use super::vm::{self, Vm};
+use super::memberships::{self, Membership};
+use super::{affinity, hosts, vm};
 use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
 use crate::site::if_visible;
+use crate::stored::own_key;
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
+const TYPE: &str = "affinity_label";
 /// Declares a label, which otherwise exists only while a host has it. The value is oVirt's spelling.
 const KEY_PREFIX: &str = "ovirt/label/";
+/// A label without this annotation has one, like those that `quorate host set` creates.
+const IMPLICIT: &str = "has_implicit_affinity_group";
+/// The labels of a VM that restrict nothing. They are the site's, because the VM's admin must not join groups by them.
+const PLAIN_LABELS: Membership = Membership("label");
+pub(super) const KINDS: [(&str, &str); 2] = [("vms", "vm"), ("hosts", "host")];
 
 pub(super) fn collections() -> Vec<Collection> {
-    let labels = Collection::new("affinitylabels", "affinity_label", list)
-        .constants(json!({"read_only": false, "has_implicit_affinity_group": true}))
-        .on_add(add)
-        .on_remove(remove);
+    let labels =
+        Collection::new("affinitylabels", "affinity_label", list).on_add(add).on_update(update).on_remove(remove);
     let mut all = vec![labels];
-    for (kind, singular) in [("vms", "vm"), ("hosts", "host")] {
-        let own = |call: Call| async move { render(&call, keys_of(&call.parent)).await };
+    for (kind, singular) in KINDS {
+        let own = |call: Call| async move { render(&call, keys_of(&call, &call.parent).await?).await };
         let of_member = Collection::new(&format!("{kind}/*/affinitylabels"), "affinity_label", own)
             .on_add(move |call: Call| async move {
                 let label = call.body_as_reference("affinitylabels").await?;
@@ -42,61 +49,143 @@ pub(super) fn collections() -> Vec<Collection> {
     all
 }
 
-fn keys_of(member: &Value) -> BTreeSet<String> {
+fn native_keys(member: &Value) -> BTreeSet<String> {
     member["_labels"].elements().iter().filter_map(Tree::scalar).collect()
 }
 
-async fn render(call: &Call, keys: BTreeSet<String>) -> Result<Vec<Value>> {
+async fn keys_of(call: &Call, member: &Value) -> Result<BTreeSet<String>> {
+    Ok(&native_keys(member) | &PLAIN_LABELS.of(&*call.site_annotations().await?, member.id()))
+}
+
+pub(super) async fn render(call: &Call, keys: BTreeSet<String>) -> Result<Vec<Value>> {
     let annotations = call.site_annotations().await?;
-    let name = |key: &String| annotations.get(&format!("{KEY_PREFIX}{key}")).unwrap_or(key).clone();
-    Ok(keys.iter().map(|key| named("affinitylabels", key).merged(json!({"name": name(key), "_key": key}))).collect())
+    let labels = keys.iter().map(|key| {
+        let (label, name) = (named("affinitylabels", key), annotations.get(&format!("{KEY_PREFIX}{key}")));
+        let is_implicit = !annotations.contains_key(&own_key(TYPE, label.id(), IMPLICIT));
+        label.merged(json!({"name": name.unwrap_or(key), "_key": key, IMPLICIT: is_implicit}))
+    });
+    Ok(labels.collect())
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
-    let mut keys: BTreeSet<_> = call.all("hosts").await?.values().flat_map(keys_of).collect();
+    let mut keys: BTreeSet<_> = call.all("hosts").await?.values().flat_map(native_keys).collect();
     let annotations = call.site_annotations().await?;
     keys.extend(with_prefix(&annotations, KEY_PREFIX).map(|(key, _)| key.to_owned()));
     render(&call, keys).await
 }
 
-async fn members(call: &Call, kind: &str, key: &str) -> Result<Vec<Value>> {
+/// Each has its `cluster`.
+pub(super) async fn members(call: &Call, kind: &str, key: &str) -> Result<Vec<Value>> {
     if kind == "hosts" {
-        return call.all_where(kind, |host| keys_of(host).contains(key)).await;
+        return call.all_where(kind, |host| native_keys(host).contains(key)).await;
     }
-    let mut found = Vec::new();
-    for id in vm::ids(call, "").await? {
-        let vm = if_visible(Vm::load(call, &id).await)?.filter(|vm| vm.scheduling.labels.contains(key));
-        found.extend(vm.map(|vm| json!({"id": id, "name": vm.name, "_labels": vm.scheduling.labels})));
-    }
-    Ok(found)
+    let plain = PLAIN_LABELS.holders(&*call.site_annotations().await?, key);
+    let load = async {
+        let mut all = Vec::new();
+        for id in vm::ids(call, "").await? {
+            all.extend(if_visible(call.read_item::<VmView>(&format!("vms/{id}")).await)?.map(|vm| {
+                let cluster = call.cluster_reference(vm.cluster);
+                json!({"id": id, "name": vm.name, "cluster": cluster, "_labels": vm.scheduling.labels})
+            }));
+        }
+        Ok(all)
+    };
+    let vms = call.cached("labels of VMs", load).await?;
+    Ok(vms.iter().filter(|vm| plain.contains(vm.id()) || native_keys(vm).contains(key)).cloned().collect())
 }
 
-async fn set(call: &Call, kind: &str, member: &Value, label: &Value, is_set: bool) -> Result {
-    let mut labels = keys_of(member);
+async fn store(call: &Call, kind: &str, member: &Value, label: &Value, is_set: bool) -> Result {
+    let is_native = is_set && (kind == "hosts" || label[IMPLICIT] == true);
+    let mut labels = native_keys(member);
     labels.remove(label.key());
-    labels.extend(is_set.then(|| label.key().to_owned()));
-    match kind {
-        "hosts" => call.patch(&hosts::path(member), json!({"labels": labels})).await,
-        _ => call.patch(&format!("vms/{}", member.id()), json!({"scheduling": {"labels": labels}})).await,
+    labels.extend(is_native.then(|| label.key().to_owned()));
+    if kind == "hosts" {
+        return call.patch(&hosts::path(member), json!({"labels": labels})).await;
     }
+    let was_plain = PLAIN_LABELS.of(&*call.site_annotations().await?, member.id()).contains(label.key());
+    let is_plain = is_set && !is_native;
+    if is_plain {
+        call.annotate_site(PLAIN_LABELS.change(member.id(), label.key(), true)).await?;
+    }
+    call.patch(&format!("vms/{}", member.id()), json!({"scheduling": {"labels": labels}})).await?;
+    if was_plain && !is_plain {
+        call.annotate_site(PLAIN_LABELS.change(member.id(), label.key(), false)).await?;
+    }
+    Ok(())
 }
 
-async fn add(call: Call) -> Result<String> {
-    let name = call.input.required("name")?;
-    let key = super::dns_label(&name);
-    if key.is_empty() || call.items().await?.iter().any(|label| label.key() == key) {
-        return Err(Fault::conflict("the label exists, or has no ASCII letter or digit; choose another name"));
-    }
-    call.annotate_site(json!({format!("{KEY_PREFIX}{key}"): name})).await?;
-    Ok(named("affinitylabels", &key).id().to_owned())
+/// A change that an affinity group of the label rejects is undone.
+async fn set(call: &Call, kind: &str, member: &Value, label: &Value, is_set: bool) -> Result {
+    let was_set = keys_of(call, member).await?.contains(label.key());
+    store(call, kind, member, label, is_set).await?;
+    let Err(fault) = affinity::follow_label(call, label.key()).await else { return Ok(()) };
+    store(call, kind, member, label, was_set).await?;
+    affinity::follow_label(call, label.key()).await.and(Err(fault))
 }
 
-async fn remove(call: Call) -> Result {
-    call.annotate_site(json!({format!("{KEY_PREFIX}{}", call.item.key()): ""})).await?;
-    for kind in ["vms", "hosts"] {
-        for member in members(&call, kind, call.item.key()).await? {
-            set(&call, kind, &member, &call.item, false).await?;
+async fn read_members(call: &Call) -> Result<Vec<(&'static str, Vec<Value>)>> {
+    let mut lists = Vec::new();
+    for (kind, singular) in KINDS {
+        lists.extend(memberships::read_list(call, kind, singular, kind).await?.map(|list| (kind, list)));
+    }
+    Ok(lists)
+}
+
+async fn replace_members(call: &Call, label: &Value, lists: Vec<(&'static str, Vec<Value>)>) -> Result {
+    for (kind, wanted) in lists {
+        let current = members(call, kind, label.key()).await?;
+        for (these, others, is_set) in [(&wanted, &current, true), (&current, &wanted, false)] {
+            for member in these.iter().filter(|it| others.iter().all(|other| other.id() != it.id())) {
+                set(call, kind, member, label, is_set).await?;
+            }
         }
     }
     Ok(())
+}
+
+async fn declare(call: &Call, key: &str, name: &str, is_implicit: bool) -> Result<Value> {
+    super::check_annotation(&call.input, "name", name)?;
+    if call.items().await?.iter().any(|label| label["name"] == name && label.key() != key) {
+        return Err(Fault::conflict("a label with that name exists; choose another name"));
+    }
+    let label = named("affinitylabels", key).merged(json!({"_key": key, IMPLICIT: is_implicit}));
+    let flag = if is_implicit { "" } else { "false" };
+    call.annotate_site(json!({format!("{KEY_PREFIX}{key}"): name, own_key(TYPE, label.id(), IMPLICIT): flag})).await?;
+    Ok(label)
+}
+
+async fn add(call: Call) -> Result<String> {
+    let (name, is_implicit) = (call.input.required("name")?, call.input.is_set(IMPLICIT)?);
+    let (lists, known) = (read_members(&call).await?, call.items().await?);
+    let key = memberships::free_label(&name, |key| known.iter().any(|label| label.key() == key));
+    let label = declare(&call, &key, &name, is_implicit).await?;
+    match replace_members(&call, &label, lists).await {
+        Ok(()) => Ok(label.id().to_owned()),
+        Err(fault) => remove(call.with_item(label)).await.and(Err(fault)),
+    }
+}
+
+async fn update(call: Call) -> Result {
+    let name = call.input.word("name")?.unwrap_or(call.item.text("name").to_owned());
+    let (wanted, lists) = (call.input.flag(IMPLICIT)?, read_members(&call).await?);
+    // The VMs come first, so that repeating a request that has failed halfway completes it.
+    if let Some(is_implicit) = wanted {
+        let label = Value::clone(&call.item).merged(json!({IMPLICIT: is_implicit}));
+        for vm in members(&call, "vms", label.key()).await? {
+            store(&call, "vms", &vm, &label, true).await?;
+        }
+    }
+    let label = declare(&call, call.item.key(), &name, wanted.unwrap_or(call.item[IMPLICIT] == true)).await?;
+    replace_members(&call, &label, lists).await
+}
+
+async fn remove(call: Call) -> Result {
+    let key = call.item.key();
+    replace_members(&call, &call.item, KINDS.map(|(kind, _)| (kind, Vec::new())).into()).await?;
+    let annotations = call.site_annotations().await?;
+    let mut removed = json!({format!("{KEY_PREFIX}{key}"): "", own_key(TYPE, call.item.id(), IMPLICIT): ""});
+    for set in affinity::LABELS.into_iter().chain([PLAIN_LABELS]) {
+        removed = set.holders(&annotations, key).iter().fold(removed, |all, it| all.merged(set.change(it, key, false)));
+    }
+    call.annotate_site(removed).await
 }

@@ -1,209 +1,314 @@
-//! Networks and vNIC profiles. Quorate's networks belong to the site, so every cluster and data center has them all.
+//! Networks and their labels. Quorate's networks belong to the site, so every cluster and data center has them all.
+//!
+//! A network without the usage `vm` is only a record, so that no API can connect a guest to it.
 
-use hostd_api::host_device::DeviceMappingView;
-use hostd_api::network::{NetworkKind, NetworkView};
+use hostd_api::network::{FullNetworkView, NetworkKind};
 use serde_json::{Value, json};
-use statemachine::network::NicFilter;
-use statemachine::state::{DeviceSelector, Nic};
+use statemachine::network::{NicFilter, PhysicalNetwork};
+use statemachine::state::Nic;
 
-use super::catalogs::{MAC_FILTER, named};
-use super::{data_centers, dns_label};
-use crate::call::Call;
+use super::catalogs::named;
+use super::{data_centers, dns_label, network_usages, records};
+use crate::call::{Call, annotation_key, with_prefix};
 use crate::collection::Collection;
 use crate::search::Field::{Number, Text};
-use crate::site::if_visible;
-use crate::wire::Tree;
+use crate::search::Fields;
+use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
+const KIND: &str = "network";
+pub(super) const MANAGEMENT_NAME: &str = "ovirtmgmt";
+/// As in `/v1`.
+const MTU_MIN: u16 = 576;
+/// The annotation that shows the default MTU as oVirt's 0.
+const DEFAULT_MTU: &str = "has_default_mtu";
+const DATA_CENTER: &str = "data_center";
+const LABEL: &str = "label";
+/// With a host's id, the annotation with the interface of a network that is a record.
+const HOST_UPLINK: &str = "uplink/";
+
 pub(super) fn collections() -> Vec<Collection> {
+    let fields: Fields =
+        &[("datacenter", Text("_data_centers")), ("vlanid", Number("vlan/id")), ("mtu", Number("mtu"))];
     let networks = |path| {
-        Collection::new(path, "network", list)
-            .searched_by(&[
-                ("datacenter", Text("_data_centers")),
-                ("vlanid", Number("vlan/id")),
-                ("mtu", Number("mtu")),
-            ])
-            .constants(json!({"usages": {"usage": ["vm"]}, "stp": false, "display": false, "profile_required": true}))
-            .annotated(&["name", "description", "comment"])
-            .always_read(&["data_center"])
-            .on_update(update)
+        let collection = Collection::new(path, KIND, list).searched_by(fields).always_read(&["data_center"]);
+        collection.on_add(add).on_update(update).on_remove(remove)
     };
-    let profiles = |path| {
-        Collection::new(path, "vnic_profile", profiles)
-            .constants(json!({"pass_through": {"mode": "disabled"}, "port_mirroring": false, "migratable": true}))
-            .annotated(&["name", "description"])
-            .on_add(add_profile)
-            .on_update(update_profile)
-            .on_remove(|call: Call| async move { call.delete(&profile_path(&call.item)).await })
-    };
-    let remove = |call: Call| async move { call.delete(&format!("networks/{}", call.item.key())).await };
-    vec![
-        networks("networks").on_add(add).on_remove(remove),
-        networks("datacenters/*/networks").on_add(add).on_remove(remove),
-        networks("clusters/*/networks").on_add(assign),
-        profiles("vnicprofiles"),
-        profiles("networks/*/vnicprofiles"),
-    ]
+    let of_cluster = Collection::new("clusters/*/networks", KIND, network_usages::list)
+        .searched_by(fields)
+        .always_read(&["data_center"])
+        .on_add(assign)
+        .on_update(|call: Call| async move {
+            let usages = network_usages::read(&call, &call.item)?;
+            update(call.clone()).await?;
+            network_usages::write(&call, &call.item, &usages).await
+        });
+    let labels = Collection::new("networks/*/networklabels", "network_label", labels)
+        .on_add(add_label)
+        .on_remove(|call: Call| async move { set_label(&call, "").await });
+    vec![networks("networks"), networks("datacenters/*/networks"), of_cluster, labels]
 }
 
 pub(super) fn profile_reference(network: &str, profile: &str) -> Value {
     named("vnicprofiles", &format!("{network}/{profile}"))
 }
 
-async fn list(call: Call) -> Result<Vec<Value>> {
-    let data_centers = data_centers::views(&call).await?;
-    let names: Vec<_> = data_centers.iter().map(|it| &it.name).collect();
-    let requested = call.parent["_data_center"].as_str().unwrap_or(call.parent.text("name"));
-    let data_center = data_centers.iter().find(|it| it.name == requested).or(data_centers.first());
-    let render = |it: &NetworkView| {
-        let physical = if let NetworkKind::Physical(physical) = &it.kind { Some(physical) } else { None };
-        // An overlay has no profiles, but a NIC needs one.
-        let profiles =
-            physical.map_or(json!({Nic::DEFAULT_PROFILE: {"filter": NicFilter::Mac}}), |it| json!(it.profiles));
-        named("networks", &it.name).merged(json!({
-            "name": it.name, "_key": it.name, "mtu": it.mtu, "_profiles": profiles, "_data_centers": names,
-            "vlan": physical.and_then(|it| it.vlan).map(|id| json!({"id": id})),
-            "required": physical.is_some_and(|it| it.required),
-            "status": if it.problems.is_empty() { "operational" } else { "non_operational" },
-            "data_center": data_center.map(|it| call.data_center_reference(it.id)),
-        }))
-    };
-    Ok(call.read_list("networks").await?.iter().map(render).collect())
+/// An uplink that no host has. It differs for each network, because two networks cannot share a segment.
+pub(super) fn detached_uplink(id: &str) -> String {
+    format!("none-{id:.8}")
 }
 
-fn settings(call: &Call) -> Result<Value> {
-    let input = &call.input;
-    let vlan = input.number::<u16>("vlan/id")?.or(input.has("vlan").then_some(0));
-    // To oVirt, 0 is the default.
-    let mtu = input.number::<u16>("mtu")?.map(|mtu| if mtu == 0 { 1500 } else { mtu });
-    Ok(json!({"vlan": vlan, "mtu": mtu, "required": input.flag("required")?}))
+pub(super) fn is_for_vms(network: &Value) -> bool {
+    !network["_profiles"].is_null()
+}
+
+fn render(view: &FullNetworkView) -> Value {
+    let physical = if let NetworkKind::Physical(physical) = &view.kind { Some(physical) } else { None };
+    // An overlay has no profiles, but a NIC needs one.
+    let profiles = physical.map_or(json!({Nic::DEFAULT_PROFILE: {"filter": NicFilter::Mac}}), |it| json!(it.profiles));
+    let is_isolated = |name: &String| view.profile_options.get(name).is_some_and(|it| it.isolated);
+    // An empty uplink is the interface with each host's cluster address.
+    let lan = physical.filter(|it| !it.is_layer2_overlay());
+    named("networks", &view.name).merged(json!({
+        "_key": view.name, "mtu": view.mtu, "_profiles": profiles, "usages": {"usage": ["vm"]},
+        "vlan": physical.and_then(|it| it.vlan).map(|id| json!({"id": id})),
+        "required": physical.is_some_and(|it| it.required),
+        "port_isolation": physical.is_some_and(|it| it.profiles.keys().all(is_isolated)),
+        "status": if view.problems.is_empty() { "operational" } else { "non_operational" },
+        "_uplink": lan.map(|it| it.uplink.as_deref().unwrap_or_default()),
+        "_host_uplinks": lan.map(|it| &it.host_uplinks),
+        "_failing_hosts": view.problems.iter().map(|it| &it.host_name).collect::<Vec<_>>(),
+    }))
+}
+
+pub(super) async fn list(call: Call) -> Result<Vec<Value>> {
+    let (data_centers, annotations) = (data_centers::views(&call).await?, call.object_annotations().await?);
+    let mut all: Vec<_> = call.read_list("networks").await?.iter().map(render).collect();
+    let mut records = records::list(&call, KIND).await?;
+    records.retain(|record| all.iter().all(|it| it.id() != record.id()));
+    all.extend(records.into_iter().map(|record| {
+        let prefix = annotation_key(record.id(), HOST_UPLINK);
+        let uplinks: Value = with_prefix(&annotations, &prefix).collect();
+        record.merged(json!({"usages": {}, "port_isolation": false, "_host_uplinks": uplinks}))
+    }));
+    let names: Vec<_> = data_centers.iter().map(|it| &it.name).collect();
+    let parent = call.parent["_data_center"].as_str().unwrap_or(call.parent.text("name"));
+    let requested = data_centers.iter().find(|it| it.name == parent);
+    let complete = |network: Value| {
+        let stored = |name| annotations.get(&annotation_key(network.id(), name)).map(String::as_str);
+        let own = data_centers.iter().find(|it| Some(call.data_center_reference(it.id).id()) == stored(DATA_CENTER));
+        let is_default = network["mtu"] == PhysicalNetwork::DEFAULT_MTU && stored(DEFAULT_MTU).is_some();
+        let further = json!({
+            "name": network.key(), "vdsm_name": network.key(), "_data_centers": names, "_label": stored(LABEL),
+            "data_center": requested.or(own).or(data_centers.first()).map(|it| call.data_center_reference(it.id)),
+            "_mtu": network["mtu"], "mtu": if is_default { json!(0) } else { network["mtu"].clone() },
+        });
+        network.merged(further)
+    };
+    Ok(all.into_iter().map(complete).collect())
+}
+
+/// The elements of a request. `None` leaves a setting unchanged.
+struct NetworkSettings {
+    /// 0 is untagged.
+    vlan: Option<u16>,
+    /// 0 is the default.
+    mtu: Option<u16>,
+    required: Option<bool>,
+    is_for_vms: Option<bool>,
+    is_isolated: Option<bool>,
+}
+
+impl NetworkSettings {
+    fn read(call: &Call) -> Result<NetworkSettings> {
+        let input = &call.input;
+        let has_vlan = input.has("vlan");
+        let vlan = input.number::<u16>("vlan/id")?;
+        if vlan.is_none() {
+            input.part("vlan").finish(&Value::Null)?;
+            input.take("vlan");
+        }
+        let usages = network_usages::given(input)?;
+        if usages.iter().flatten().any(|it| *it != "vm") {
+            return Err(input.invalid("usages", "can only have `vm` here; set the others on a cluster's network"));
+        }
+        let settings = NetworkSettings {
+            vlan: vlan.or(has_vlan.then_some(0)),
+            mtu: input.number("mtu")?,
+            required: input.flag("required")?,
+            is_for_vms: usages.map(|it| !it.is_empty()),
+            is_isolated: input.flag("port_isolation")?,
+        };
+        // `/v1` does not see the settings of a record.
+        for (path, value, range) in
+            [("vlan", vlan, PhysicalNetwork::VLANS), ("mtu", settings.mtu, MTU_MIN..=PhysicalNetwork::MAX_MTU)]
+        {
+            if value.is_some_and(|it| it != 0 && !range.contains(&it)) {
+                return Err(input.invalid(path, &format!("must be {} to {}", range.start(), range.end())));
+            }
+        }
+        Ok(settings)
+    }
+
+    /// The members of a request to `/v1`.
+    fn body(&self) -> Value {
+        let mtu = self.mtu.map(|mtu| if mtu == 0 { PhysicalNetwork::DEFAULT_MTU } else { mtu });
+        json!({"vlan": self.vlan, "mtu": mtu, "required": self.required})
+    }
+
+    /// Creates the network or writes its record. `before` has the settings that the request omits.
+    async fn define(&self, call: &Call, key: &str, before: &Value) -> Result {
+        let (id, given) = (named("networks", key).id().to_owned(), self.body());
+        let or = |name: &str, old: &Value, default: Value| {
+            [&given[name], old].into_iter().find(|it| !it.is_null()).cloned().unwrap_or(default)
+        };
+        let (vlan, required) =
+            (or("vlan", before.at("vlan/id"), json!(0)), or("required", &before["required"], json!(false)));
+        let mtu = or("mtu", &before["_mtu"], json!(PhysicalNetwork::DEFAULT_MTU));
+        let is_management = key == MANAGEMENT_NAME || (before["_uplink"] == "" && before["vlan"].is_null());
+        if self.is_for_vms.unwrap_or(before.is_null()) {
+            // Without an uplink, an untagged network would put guests on the hosts' own segment at once.
+            let uplink = (vlan == 0 && !is_management).then(|| detached_uplink(&id));
+            let body = json!({"name": key, "vlan": vlan, "mtu": mtu, "required": required, "uplink": uplink});
+            return call.post("networks", body).await;
+        }
+        if self.is_isolated == Some(true) {
+            return Err(call.input.invalid("port_isolation", "needs the usage `vm`"));
+        }
+        let record = json!({
+            "_key": key, "vlan": (vlan != 0).then(|| json!({"id": vlan})), "mtu": mtu, "required": required,
+            "_uplink": if is_management { String::new() } else { detached_uplink(&id) },
+        });
+        records::write(call, KIND, &id, &record).await
+    }
+
+    /// Writes what is not part of the network's definition.
+    async fn complete(&self, call: &Call, id: &str) -> Result {
+        let network = call.lookup("networks", id).await?;
+        if let Some(isolated) = self.is_isolated.filter(|it| network["port_isolation"] != *it) {
+            for (profile, _) in network["_profiles"].as_object().into_iter().flatten() {
+                let path = format!("networks/{}/profiles/{profile}", network.key());
+                call.write("PUT", &path, json!({"isolated": isolated})).await?;
+            }
+        }
+        let is_default = self.mtu.map(|it| it == 0).filter(|it| *it != (network["mtu"] == 0));
+        call.annotate_site(json!({annotation_key(id, DEFAULT_MTU): is_default.map(|it| if it { "true" } else { "" })}))
+            .await
+    }
 }
 
 async fn add(call: Call) -> Result<String> {
-    call.referenced("data_center", "datacenters").await?;
-    let (name, body) = (dns_label(&call.input.required("name")?), settings(&call)?);
-    // oVirt attaches a network to NICs later. Here an untagged one would put guests on the hosts' own segment at once.
-    if body["vlan"].as_u64().unwrap_or(0) == 0 {
-        let next = format!("is required; create an untagged or overlay network with `quorate network create {name}`");
-        return Err(call.input.invalid("vlan", &next));
+    let data_center = call.referenced("data_center", "datacenters").await?;
+    let (key, settings) = (dns_label(&call.input.required("name")?), NetworkSettings::read(&call)?);
+    statemachine::names::network(&key).map_err(|why| call.input.invalid("name", &why))?;
+    let id = named("networks", &key).id().to_owned();
+    if let Some(other) = call.all("networks").await?.get(&id) {
+        let other = other.text("name");
+        let why =
+            format!("the network {other} has this name, and all data centers share their networks; use another name");
+        return Err(Fault::conflict(why));
     }
-    call.post("networks", body.merged(json!({"name": name}))).await?;
-    Ok(named("networks", &name).id().to_owned())
+    settings.define(&call, &key, &Value::Null).await?;
+    if let Err(fault) = settings.complete(&call, &id).await {
+        return Err(call.undo_creation(&format!("networks/{key}"), fault).await);
+    }
+    let owner = data_center.as_ref().unwrap_or(&call.parent)["id"].clone();
+    call.annotate_site(json!({annotation_key(&id, DATA_CENTER): owner})).await.map(|()| id)
 }
 
 async fn update(call: Call) -> Result {
-    let mut change = settings(&call)?;
+    let (settings, network) = (NetworkSettings::read(&call)?, &*call.item);
+    let (mut change, path) = (settings.body(), format!("networks/{}", network.key()));
     let is_for_one = call.referenced("data_center", "datacenters").await?.is_some() || !call.parent.is_null();
-    if is_for_one
-        && call.item["_data_centers"].elements().len() > 1
-        && (change["vlan"].as_u64() > Some(0) || change["mtu"].is_u64())
-    {
+    let is_resized = change["mtu"].is_u64() && change["mtu"] != network["_mtu"];
+    if is_for_one && network["_data_centers"].elements().len() > 1 && (settings.vlan > Some(0) || is_resized) {
         let why = "all data centers share this network; use another name, or change it for all without `data_center`";
         return Err(Fault::conflict(why));
     }
-    if change["vlan"] == 0 {
-        if !call.item["vlan"].is_null() {
-            return Err(call.input.invalid("vlan", "cannot be removed here; use `quorate network set`"));
+    if settings.vlan == Some(0) {
+        if !network["vlan"].is_null() {
+            return Err(call.input.invalid("vlan", "cannot be removed here; create another network"));
         }
         change["vlan"].take();
     }
-    call.patch(&format!("networks/{}", call.item.key()), change).await
+    let has_hosts = network["_host_uplinks"].as_object().is_some_and(|it| !it.is_empty());
+    match (is_for_vms(network), settings.is_for_vms.unwrap_or(is_for_vms(network))) {
+        (true, true) => call.patch(&path, change).await?,
+        (true, false) if network["_uplink"].is_null() => {
+            return Err(call.input.invalid("usages", "must have `vm`, because an overlay is only for guests"));
+        }
+        (was, is) if has_hosts && (was != is || settings.vlan > Some(0) || is_resized) => {
+            let why =
+                format!("the network {} is on NICs of hosts; detach it with `setupnetworks` first", network.key());
+            return Err(Fault::conflict(why));
+        }
+        (true, false) => {
+            // It fails while NICs use the network.
+            call.write_raw("DELETE", &path, json!({"dry_run": true})).await?;
+            settings.define(&call, network.key(), network).await?;
+            call.delete(&path).await?;
+        }
+        (false, is) => {
+            settings.define(&call, network.key(), network).await?;
+            if is {
+                records::remove(&call, KIND, network.id()).await?;
+            }
+        }
+    }
+    settings.complete(&call, network.id()).await
+}
+
+async fn remove(call: Call) -> Result {
+    if is_for_vms(&call.item) {
+        call.delete(&format!("networks/{}", call.item.key())).await?;
+    }
+    records::remove(&call, KIND, call.item.id()).await?;
+    network_usages::forget(&call, call.item.id()).await
 }
 
 async fn assign(call: Call) -> Result<String> {
-    let network = call.body_as_reference("networks").await?;
-    call.patch(&format!("networks/{}", network.key()), json!({"required": call.input.flag("required")?})).await?;
-    Ok(network.id().to_owned())
-}
-
-async fn profiles(call: Call) -> Result<Vec<Value>> {
-    let mut all = Vec::new();
-    let mappings = if_visible(call.read_list::<DeviceMappingView>("device-mappings").await)?.unwrap_or_default();
-    for network in call.all_where("networks", |it| call.parent.is_null() || it.id() == call.parent.id()).await? {
-        for (key, profile) in network["_profiles"].as_object().into_iter().flatten() {
-            let path = format!("{}/{key}", network.key());
-            let is_vf = mappings.iter().any(|it| it.profiles.contains(&path));
-            all.push(profile_reference(network.key(), key).merged(json!({
-                // oVirt names the first profile after its network.
-                "name": if key == Nic::DEFAULT_PROFILE { network.text("name") } else { key },
-                "_profile": key, "_network": network.key(), "network": named("networks", network.key()),
-                "pass_through": {"mode": if is_vf { "enabled" } else { "disabled" }}, "migratable": !is_vf,
-                "network_filter": (profile["filter"] == "mac" && !is_vf).then(|| named("networkfilters", MAC_FILTER)),
-            })));
-        }
-    }
-    Ok(all)
-}
-
-fn profile_path(profile: &Value) -> String {
-    format!("networks/{}/profiles/{}", profile.text("_network"), profile.text("_profile"))
-}
-
-/// An empty element requests no filter.
-async fn filter(call: &Call) -> Result<Option<NicFilter>> {
-    let is_given = call.input.has("network_filter");
-    let has_filter = call.referenced("network_filter", "networkfilters").await?.is_some();
-    Ok(is_given.then_some(if has_filter { NicFilter::Mac } else { NicFilter::Vlan }))
-}
-
-fn pass_through(call: &Call) -> Result<Option<bool>> {
-    call.input.choice("pass_through/mode", &[("enabled", true), ("disabled", false)])
-}
-
-/// oVirt's request names no ports, and only an admin knows which are cabled to the network. So the mapping must have
-/// the name of the profile or of the network.
-async fn enable_pass_through(call: &Call, network: &str, profile: &str) -> Result {
-    if call.input.is_set("migratable")? {
-        return Err(call.input.invalid("migratable", "must be false, because a guest with a VF cannot migrate"));
-    }
-    if filter(call).await? == Some(NicFilter::Mac) {
-        return Err(call.input.invalid("network_filter", "does not apply to a VF; omit it"));
-    }
-    let mappings = call.read_list::<DeviceMappingView>("device-mappings").await?;
-    let has_vfs = |it: &DeviceMappingView| it.devices.iter().any(|it| matches!(it.selector, DeviceSelector::Vfs(_)));
-    let found = [profile, network].into_iter().find(|name| mappings.iter().any(|it| it.name == *name && has_vfs(it)));
-    let Some(mapping) = found else {
-        let next = format!(
-            "needs a device mapping of VFs with the name of the profile or network; run `quorate device-mapping \
-             create {profile} --device HOST,vfs=ADDRESS`"
-        );
-        return Err(call.input.invalid("pass_through", &next));
-    };
-    let path = format!("networks/{network}/profiles/{profile}/vf-mapping");
-    call.write("PUT", &path, json!({"mapping": mapping})).await.map(drop)
-}
-
-async fn add_profile(call: Call) -> Result<String> {
-    let network = call.referenced("network", "networks").await?.unwrap_or_else(|| Value::clone(&call.parent));
-    let name = call.input.required("name")?;
-    let key = dns_label(&name);
-    if network.is_null() {
-        return Err(call.input.missing("network"));
-    }
-    if network["_profiles"].get(&key).is_some() || network["name"] == name {
-        return Err(Fault::conflict(format!("the network already has the profile {key}; choose another name")));
-    }
-    if pass_through(&call)? == Some(true) {
-        enable_pass_through(&call, network.key(), &key).await?;
+    let network = call.find_item(call.body_as_reference("networks").await?.id()).await?;
+    let call = call.with_item(network);
+    let (usages, required) = (network_usages::read(&call, &call.item)?, call.input.flag("required")?);
+    call.referenced("data_center", "datacenters").await?;
+    if is_for_vms(&call.item) {
+        call.patch(&format!("networks/{}", call.item.key()), json!({"required": required})).await?;
     } else {
-        let body = json!({"filter": filter(&call).await?});
-        call.write("PUT", &format!("networks/{}/profiles/{key}", network.key()), body).await?;
+        let settings = NetworkSettings { vlan: None, mtu: None, required, is_for_vms: None, is_isolated: None };
+        settings.define(&call, call.item.key(), &call.item).await?;
     }
-    Ok(profile_reference(network.key(), &key).id().to_owned())
+    network_usages::write(&call, &call.item, &usages).await?;
+    Ok(call.item.id().to_owned())
 }
 
-async fn update_profile(call: Call) -> Result {
-    call.require_unchanged("network", "networks").await?;
-    match (pass_through(&call)?, call.item.text("pass_through/mode") == "enabled") {
-        (Some(true), false) => {
-            return enable_pass_through(&call, call.item.text("_network"), call.item.text("_profile")).await;
-        }
-        (Some(false), true) => {
-            return Err(call.input.invalid("pass_through", "cannot be disabled; create another profile"));
-        }
-        (_, true) => return call.finish_input(),
-        (_, false) => {}
+/// Sets the interface that carries the network on a host. An empty name selects the network's own uplink.
+pub(super) async fn set_uplink(call: &Call, network: &Value, host: &Value, interface: &str) -> Result {
+    if is_for_vms(network) {
+        return call
+            .patch(&format!("networks/{}", network.key()), json!({"host_uplinks": {host.key(): interface}}))
+            .await;
     }
-    let Some(filter) = filter(&call).await? else { return Ok(()) };
-    call.write("PUT", &profile_path(&call.item), json!({"filter": filter})).await.map(drop)
+    call.annotate_site(json!({annotation_key(network.id(), &format!("{HOST_UPLINK}{}", host.id())): interface})).await
+}
+
+async fn labels(call: Call) -> Result<Vec<Value>> {
+    let render = |label: &Value| json!({"id": label, "network": reference("networks", call.parent.id())});
+    Ok(call.parent["_label"].elements().iter().map(render).collect())
+}
+
+async fn set_label(call: &Call, label: &str) -> Result {
+    call.annotate_site(json!({annotation_key(call.parent.id(), LABEL): label})).await
+}
+
+async fn add_label(call: Call) -> Result<String> {
+    let label = call.input.required("id")?;
+    if label.len() > 50 || !label.bytes().all(|it| it.is_ascii_alphanumeric() || b"_-".contains(&it)) {
+        return Err(call.input.invalid("id", "must have at most 50 letters, digits, `_` and `-`"));
+    }
+    if let Some(known) = call.parent["_label"].as_str().filter(|it| *it != label) {
+        return Err(Fault::conflict(format!(
+            "the network has the label {known}, and can have only one; remove it first"
+        )));
+    }
+    set_label(&call, &label).await.map(|()| label)
 }

@@ -1,37 +1,22 @@
-//! Roles and permissions.
+//! Permissions: the roles of users and groups on objects.
 
 use std::sync::Arc;
 
+use hostd_api::role::RoleAssignment;
 use hostd_api::role::ScopeKind::{self, Cluster, DataCenter, Network, Pool, Site, Storage, Template, Vm};
-use hostd_api::role::{CustomRoleView, RoleAssignment};
 use serde_json::{Value, json};
 
+use super::built_in_roles::{BuiltInRole, rank};
 use super::catalogs::named;
-use super::users;
+use super::{external_events, permits, roles, users};
 use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
-use crate::site::id_of;
+use crate::site::{encoded, id_of, if_visible};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
-const EVERYWHERE: &[ScopeKind] = &[Site, DataCenter, Cluster, Vm, Pool, Storage, Template, Network];
-/// oVirt's name and id, Quorate's role, and the objects on which the two correspond. On a wider object the role would
-/// grant much more than its name says. A binding shows as the first entry that fits.
-const ROLES: &[(&str, &str, &str, &[ScopeKind])] = &[
-    ("DataCenterAdmin", "def00002-0000-0000-0000-def000000002", "admin", &[DataCenter]),
-    ("ClusterAdmin", "def00001-0000-0000-0000-def000000001", "admin", &[Cluster]),
-    ("UserVmManager", "def00006-0000-0000-0000-def000000006", "admin", &[Vm]),
-    ("StorageAdmin", "def00003-0000-0000-0000-def000000003", "admin", &[Storage]),
-    ("TemplateAdmin", "def00008-0000-0000-0000-def000000008", "admin", &[Template]),
-    ("SuperUser", "00000000-0000-0000-0000-000000000001", "admin", EVERYWHERE),
-    ("UserRole", "00000000-0000-0000-0001-000000000001", "operator", &[Site, DataCenter, Cluster, Vm, Pool]),
-    ("UserTemplateBasedVm", "def00009-0000-0000-0000-def000000009", "operator", &[Template]),
-    ("DiskCreator", "def0000a-0000-0000-0000-def00000000c", "operator", &[Storage]),
-    ("VnicProfileUser", "def0000a-0000-0000-0000-def000000010", "operator", &[Network]),
-    ("ReadOnlyAdmin", "def0000c-0000-0000-0000-def00000000c", "viewer", EVERYWHERE),
-];
 /// The collection and the element of each kind of object.
-const OBJECTS: [(ScopeKind, &str, &str); 7] = [
+pub(super) const OBJECTS: [(ScopeKind, &str, &str); 7] = [
     (DataCenter, "datacenters", "data_center"),
     (Cluster, "clusters", "cluster"),
     (Vm, "vms", "vm"),
@@ -40,100 +25,229 @@ const OBJECTS: [(ScopeKind, &str, &str); 7] = [
     (Template, "templates", "template"),
     (Network, "networks", "network"),
 ];
+/// The objects on which Quorate has no roles: their collection, their element, and the next step.
+pub(super) const WITHOUT_ROLES: [(&str, &str, &str); 3] = [
+    ("hosts", "host", "grant HostAdmin on the system"),
+    ("disks", "disk", "grant a role on its VM or its storage domain"),
+    ("datacenters/*/quotas", "quota", "grant a role on its project with `quorate role grant --project`"),
+];
 
 pub(super) fn collections() -> Vec<Collection> {
-    let permissions = |path: &str, scope| {
-        Collection::new(path, "permission", move |call| list(call, scope))
-            .on_add(move |call| add(call, scope))
-            .on_remove(remove)
+    let on_object = |path: &str, scope| {
+        let list = move |call: Call| async move { on_object(&call, scope, &call.parent).await };
+        let add = move |call: Call| async move { add(&call, scope, &call.parent, None).await };
+        Collection::new(path, "permission", list).on_add(add).on_remove(remove)
     };
-    let mut all = vec![Collection::new("roles", "role", roles), permissions("permissions", Site)];
-    all.extend(OBJECTS.map(|(scope, collection, _)| permissions(&format!("{collection}/*/permissions"), scope)));
+    let mut all = vec![on_object("permissions", Site)];
+    all.extend(OBJECTS.map(|(scope, collection, _)| on_object(&format!("{collection}/*/permissions"), scope)));
+    all.extend(WITHOUT_ROLES.map(|(collection, ..)| {
+        Collection::new(&format!("{collection}/*/permissions"), "permission", |_| async { Ok(Vec::new()) })
+    }));
+    all.push(
+        Collection::new("vnicprofiles/*/permissions", "permission", on_profile)
+            .on_add(add_on_profile)
+            .on_remove(remove),
+    );
+    for kind in ["user", "group"] {
+        let own = move |call: Call| async move { of_principal(&call, kind).await };
+        let permissions = Collection::new(&format!("{kind}s/*/permissions"), "permission", own);
+        all.push(permissions.on_add(move |call| add_to_principal(call, kind)).on_remove(remove));
+        all.push(Collection::new(&format!("{kind}s/*/roles"), "role", move |call| system_roles(call, kind)));
+    }
     all
+}
+
+pub(super) fn no_roles_on(element: &str, next: &str) -> String {
+    format!("Quorate has no roles on a {element}; {next}")
+}
+
+pub(super) fn accepts_custom_roles(scope: ScopeKind) -> bool {
+    matches!(scope, Site | DataCenter | Cluster | Vm)
 }
 
 pub(super) async fn assignments(call: &Call) -> Result<Arc<Vec<RoleAssignment>>> {
     call.read_list("role-assignments").await
 }
 
-async fn roles(call: Call) -> Result<Vec<Value>> {
-    let custom = call.read_list::<CustomRoleView>("custom-roles").await?;
-    let custom = custom.iter().map(|it| {
-        let role = json!({"name": it.name, "description": it.description, "_role": it.name, "mutable": true});
-        named("roles", &it.name).merged(role)
-    });
-    let built_in = ROLES.iter().map(|(name, id, role, _)| {
-        json!({
-            "id": id, "name": name, "description": format!("Quorate's role {role}"), "_role": role, "mutable": false,
-            "administrative": name.ends_with("Admin") || *name == "SuperUser",
-        })
-    });
-    Ok(built_in.chain(custom).collect())
+/// `None` for the system.
+fn object_name(object: &Value) -> Option<&str> {
+    object["_key"].as_str().or(object["name"].as_str())
 }
 
-fn object_name(call: &Call) -> Option<&str> {
-    call.parent["_key"].as_str().or(call.parent["name"].as_str())
+fn permission_id(object: &Value, it: &RoleAssignment) -> String {
+    id_of(json!(["permission", object.id(), it.user, it.group, it.role]).to_string())
 }
 
-fn permission_id(call: &Call, it: &RoleAssignment) -> String {
-    id_of(json!(["permission", call.parent.id(), it.user, it.group, it.role]).to_string())
-}
-
-async fn list(call: Call, scope: ScopeKind) -> Result<Vec<Value>> {
-    let (all, annotations) = (assignments(&call).await?, call.site_annotations().await?);
-    let own = all.iter().filter(|it| it.scope == scope && it.object.as_deref() == object_name(&call)).map(|it| {
-        let (id, role) = (permission_id(&call, it), it.role.as_deref().unwrap_or_default());
-        let mut fitting = ROLES.iter().filter(|(_, _, known, scopes)| *known == role && scopes.contains(&scope));
-        let chosen = annotations.get(&annotation_key(&id, "role"));
-        let shown = fitting.clone().find(|(name, ..)| chosen.is_some_and(|it| it == name)).or(fitting.next());
-        let mut permission = json!({
-            "id": id, "role": shown.map_or(named("roles", role), |(_, id, ..)| reference("roles", id)),
-            "_assignment": it,
-            "user": it.user.as_ref().map(|name| reference("users", users::user_id(name))),
-            "group": it.group.as_ref().map(|name| reference("groups", users::group_id(name))),
-        });
-        if let Some((_, collection, element)) = OBJECTS.iter().find(|(kind, ..)| *kind == scope) {
-            permission[element] = reference(collection, call.parent.id());
-        }
-        permission
-    });
-    Ok(own.collect())
-}
-
-async fn add(call: Call, scope: ScopeKind) -> Result<String> {
-    let role = call.required_reference("role", "roles").await?;
-    let built_in = ROLES.iter().find(|(_, id, ..)| *id == role.id());
-    if built_in.is_some_and(|(.., scopes)| !scopes.contains(&scope)) {
-        let names: Vec<_> =
-            ROLES.iter().filter(|(.., scopes)| scopes.contains(&scope)).map(|(name, ..)| *name).collect();
-        return Err(call
-            .input
-            .invalid("role", &format!("must be a custom role here, or one of: {}", names.join(", "))));
-    }
-    let (user, group) = (call.referenced("user", "users").await?, call.referenced("group", "groups").await?);
-    let [user, group] = [user, group].map(|principal| principal.map(|it| it.key().to_owned()));
-    let wanted =
-        RoleAssignment { role: role["_role"].scalar(), user, group, scope, object: object_name(&call).map(Into::into) };
-    // A second built-in role would replace the first.
-    let held = assignments(&call).await?;
-    let has = |role: &&str| {
-        role != &wanted.role.as_deref().unwrap_or_default()
-            && held.contains(&RoleAssignment { role: Some((*role).to_owned()), ..wanted.clone() })
+async fn render(call: &Call, object: &Value, it: &RoleAssignment) -> Result<Value> {
+    let (id, role) = (permission_id(object, it), it.role.as_deref().unwrap_or_default());
+    let fitting = match rank(role).is_some() || roles::is_built_in(call, role).await? {
+        true => Some(BuiltInRole::standing_for(role, it.scope)).filter(|it| !it.is_empty()),
+        false => Some(Vec::new()),
     };
-    if let Some(other) = ["admin", "operator", "viewer"].into_iter().find(has).filter(|_| built_in.is_some()) {
+    // `quorate role grant` can use a predefined role's custom role on any object.
+    let fitting = fitting.unwrap_or_else(|| BuiltInRole::named(role).into_iter().collect());
+    let annotations = call.site_annotations().await?;
+    let chosen = annotations.get(&annotation_key(&id, "role"));
+    let shown = fitting.iter().find(|it| chosen.is_some_and(|name| name == it.name)).or(fitting.first());
+    let mut permission = json!({
+        "id": id, "role": shown.map_or(named("roles", role), |it| reference("roles", it.id)), "_assignment": it,
+        "user": it.user.as_ref().map(|name| reference("users", users::user_id(name))),
+        "group": it.group.as_ref().map(|name| reference("groups", users::group_id(name))),
+    });
+    if let Some((_, collection, element)) = OBJECTS.iter().find(|(kind, ..)| *kind == it.scope) {
+        permission[element] = reference(collection, object.id());
+    }
+    Ok(permission)
+}
+
+async fn on_object(call: &Call, scope: ScopeKind, object: &Value) -> Result<Vec<Value>> {
+    let mut found = Vec::new();
+    for it in assignments(call).await?.iter() {
+        if it.scope == scope && it.object.as_deref() == object_name(object) {
+            found.push(render(call, object, it).await?);
+        }
+    }
+    Ok(found)
+}
+
+/// `None` for a project, which is no object of oVirt.
+async fn object_of(call: &Call, it: &RoleAssignment) -> Result<Option<Value>> {
+    let Some(name) = &it.object else { return Ok(Some(Value::Null)) };
+    match OBJECTS.iter().find(|(scope, ..)| *scope == it.scope) {
+        Some((Vm, ..)) => if_visible(call.read_item(&format!("vms/{}", encoded(name))).await),
+        Some((_, collection, _)) => {
+            let is_named = |it: &Value| object_name(it) == Some(name) && it["_is_later_version"] != true;
+            Ok(call.all_where(collection, is_named).await?.pop())
+        }
+        None => Ok(None),
+    }
+}
+
+async fn of_principal(call: &Call, kind: &str) -> Result<Vec<Value>> {
+    let mut found = Vec::new();
+    for it in assignments(call).await?.iter() {
+        let principal = if kind == "user" { &it.user } else { &it.group };
+        if principal.as_deref() == Some(call.parent.key())
+            && let Some(object) = object_of(call, it).await?
+        {
+            found.push(render(call, &object, it).await?);
+        }
+    }
+    Ok(found)
+}
+
+async fn system_roles(call: Call, kind: &str) -> Result<Vec<Value>> {
+    let mut own = of_principal(&call, kind).await?;
+    own.retain(|it| it["_assignment"]["object"].is_null());
+    call.all_where("roles", |role| own.iter().any(|it| it["role"].id() == role.id())).await
+}
+
+/// The operator of a network may use its default profile, and no other.
+async fn network_of_default_profile(call: &Call) -> Result<Option<Value>> {
+    match call.parent["_profile"] == "default" {
+        true => call.lookup("networks", call.parent["network"].id()).await.map(Some),
+        false => Ok(None),
+    }
+}
+
+async fn on_profile(call: Call) -> Result<Vec<Value>> {
+    let Some(network) = network_of_default_profile(&call).await? else { return Ok(Vec::new()) };
+    let mut found = on_object(&call, Network, &network).await?;
+    found.retain(|it| it["_assignment"]["role"] == "operator");
+    Ok(found)
+}
+
+async fn add_on_profile(call: Call) -> Result<String> {
+    let role = call.input.peek("role");
+    let role =
+        BuiltInRole::with_id(role.id()).or(BuiltInRole::named(role.text("name")).filter(|_| role.id().is_empty()));
+    match network_of_default_profile(&call).await?.filter(|_| role.is_some_and(|it| it.name == "VnicProfileUser")) {
+        Some(network) => add(&call, Network, &network, None).await,
+        None => Err(Fault::bad_request(
+            "Quorate has only VnicProfileUser on a network's default profile; grant NetworkAdmin on the network",
+        )),
+    }
+}
+
+async fn add_to_principal(call: Call, kind: &'static str) -> Result<String> {
+    if let Some((_, element, next)) = WITHOUT_ROLES.iter().find(|(_, element, _)| call.input.has(element)) {
+        return Err(Fault::bad_request(no_roles_on(element, next)));
+    }
+    // oVirt has no default either. A forgotten object must not become the whole system.
+    let missing = || Fault::bad_request("the permission names no object; add one, or use the system's `permissions`");
+    let (scope, collection, element) =
+        OBJECTS.iter().find(|(.., element)| call.input.has(element)).ok_or_else(missing)?;
+    let mut object = call.required_reference(element, collection).await?;
+    if object["_is_later_version"] == true {
+        object = call.lookup(collection, object.at("version/base_template").id()).await?;
+    }
+    add(&call, *scope, &object, Some(kind)).await
+}
+
+/// `owner` is `user` or `group` if the request's path names the principal.
+async fn read_assignment(call: &Call, scope: ScopeKind, object: &Value, owner: Option<&str>) -> Result<RoleAssignment> {
+    if let Some((_, collection, element)) = OBJECTS.iter().find(|(kind, ..)| *kind == scope)
+        && call.referenced(element, collection).await?.is_some_and(|it| it.id() != object.id())
+    {
+        return Err(call.input.invalid(element, "must be the object in the request's path"));
+    }
+    let mut accounts = [None, None];
+    for (account, kind) in accounts.iter_mut().zip(["user", "group"]) {
+        *account = call.referenced(kind, &format!("{kind}s")).await?.map(|it| it.key().to_owned());
+        if owner == Some(kind) && account.get_or_insert(call.parent.key().to_owned()) != call.parent.key() {
+            return Err(call.input.invalid(kind, "must be the one in the request's path"));
+        }
+    }
+    let [user, group] = accounts;
+    Ok(RoleAssignment { role: None, user, group, scope, object: object_name(object).map(Into::into) })
+}
+
+async fn add(call: &Call, scope: ScopeKind, object: &Value, owner: Option<&str>) -> Result<String> {
+    let (role, allows_less) = (call.required_reference("role", "roles").await?, call.input.is_set("?partial")?);
+    let built_in = BuiltInRole::with_id(role.id());
+    let native = match built_in {
+        Some(built_in) => built_in.native_role(scope),
+        None => accepts_custom_roles(scope).then(|| role.key().to_owned()),
+    };
+    let Some(native) = native else {
+        let names: Vec<_> = BuiltInRole::all().filter(|it| it.native_role(scope).is_some()).map(|it| it.name).collect();
+        let custom = if accepts_custom_roles(scope) { "a custom role here, or " } else { "" };
+        return Err(call.input.invalid("role", &format!("must be {custom}one of: {}", names.join(", "))));
+    };
+    let lost = permits::without_effect(&roles::permits_of(&role), scope).filter(|_| rank(&native).is_none());
+    if let Some(lost) = lost.as_ref().filter(|_| built_in.is_none() && !allows_less) {
+        let why =
+            format!("has permits without an effect here: {lost}; change the role, or add the parameter partial=true");
+        return Err(call.input.invalid("role", &why));
+    }
+    let wanted = RoleAssignment { role: Some(native.clone()), ..read_assignment(call, scope, object, owner).await? };
+    let held = assignments(call).await?;
+    // A second built-in role would replace the first.
+    let has = |role: &&str| {
+        *role != native && held.contains(&RoleAssignment { role: Some((*role).to_owned()), ..wanted.clone() })
+    };
+    if let Some(other) = ["admin", "operator", "viewer"].into_iter().find(has).filter(|_| rank(&native).is_some()) {
         let why =
             format!("the user or group is {other} on this object, and can have one built-in role; remove it first");
         return Err(Fault::conflict(why));
     }
+    if let Some(built_in) = built_in.filter(|_| rank(&native).is_none()) {
+        roles::define_built_in(call, built_in).await?;
+    }
     call.post("role-assignments", json!(wanted)).await?;
-    let id = permission_id(&call, &wanted);
-    // Only this name is not implied by the object.
-    let chosen = if role["name"] == "SuperUser" && scope != Site { "SuperUser" } else { "" };
+    if let Some(lost) = lost.filter(|_| !held.contains(&wanted)) {
+        let account = wanted.user.as_ref().or(wanted.group.as_ref()).map_or("", String::as_str);
+        external_events::warn(call, format!("{account} got role {} without these permits: {lost}", role.text("name")))
+            .await?;
+    }
+    let id = permission_id(object, &wanted);
+    let is_implied = BuiltInRole::standing_for(&native, scope).first().is_none_or(|first| first.id == role.id());
+    let chosen = built_in.filter(|_| !is_implied).map_or("", |it| it.name);
     call.annotate_site(json!({annotation_key(&id, "role"): chosen})).await.map(|()| id)
 }
 
 async fn remove(call: Call) -> Result {
     call.post("role-assignments/revoke", call.item["_assignment"].clone()).await?;
     // The caller may have revoked their own role.
-    crate::site::if_visible(call.annotate_site(json!({annotation_key(call.item.id(), "role"): ""})).await).map(drop)
+    if_visible(call.annotate_site(json!({annotation_key(call.item.id(), "role"): ""})).await).map(drop)
 }

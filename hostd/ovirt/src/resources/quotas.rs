@@ -1,86 +1,182 @@
-//! Quotas. Each cluster has exactly one, which has the cluster's name and applies to all of its VMs.
+//! Quotas. Each cluster has one with its name, for the VMs that are in no project. Every other quota is a project.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use hostd_api::inventory::QuotaView;
+use hostd_api::project::{ProjectObjectKind, ProjectView};
 use serde_json::{Value, json};
 
-use crate::Result;
-use crate::call::Call;
+use super::quota_limits::{KINDS, LimitKind};
+use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
 use crate::site::{encoded, id_of};
 use crate::wire::{Tree, reference};
+use crate::{Fault, Result};
 
-const PATH: &str = "datacenters/*/quotas";
-const MIB_PER_GIB: f64 = 1024.0;
-const GIB: f64 = 1024.0 * 1024.0 * 1024.0;
+pub(super) const PATH: &str = "datacenters/*/quotas";
+/// The annotation with the data center of a project that this API has created.
+const HOME: &str = "home_data_center";
 
 pub(super) fn collections() -> Vec<Collection> {
-    let quotas = Collection::new(PATH, "quota", list)
-        .constants(json!({"cluster_hard_limit_pct": 0, "storage_hard_limit_pct": 0}))
-        .annotated(&["description"])
-        .on_update(|_| async { Ok(()) });
-    let compute = Collection::new(&format!("{PATH}/*/quotaclusterlimits"), "quota_cluster_limit", cluster_limits)
-        .on_add(add_cluster_limit)
-        .on_remove(|call: Call| async move { set(&call, json!({"vcpus": null, "memory_mib": null})).await.map(drop) });
-    let storage = Collection::new(&format!("{PATH}/*/quotastoragelimits"), "quota_storage_limit", storage_limits)
-        .on_add(
-            |call: Call| async move { set(&call, json!({"storage_bytes": read_limit(&call, "limit", GIB)?})).await },
-        )
-        .on_remove(|call: Call| async move { set(&call, json!({"storage_bytes": null})).await.map(drop) });
-    vec![quotas, compute, storage]
+    let list = |call: Call| async move {
+        Ok(all(&call).await?.iter().filter(|it| it["data_center"].id() == call.parent.id()).cloned().collect())
+    };
+    let quotas = Collection::new(PATH, "quota", list).on_add(add).on_update(update).on_remove(remove);
+    [quotas].into_iter().chain(super::quota_limits::collections()).collect()
 }
 
 pub(super) fn id_of_cluster(cluster: &str) -> String {
     id_of(format!("quota/{cluster}"))
 }
 
-async fn list(call: Call) -> Result<Vec<Value>> {
-    let quotas = call.read_list::<QuotaView>("quotas").await?;
-    let clusters = call.all_where("clusters", |it| it["data_center"].id() == call.parent.id()).await?;
-    let all = clusters.iter().map(|cluster| {
-        let quota = quotas.iter().find(|it| it.cluster_name == cluster.key());
-        json!({
-            "id": id_of_cluster(cluster.id()), "name": cluster.key(), "data_center": cluster["data_center"],
-            "_cluster": cluster.id(), "_limits": quota.map(|it| it.limits), "_usage": quota.map(|it| it.usage),
-        })
-    });
-    Ok(all.collect())
+fn id_of_project(number: u64) -> String {
+    id_of(format!("quota/project/{number}"))
 }
 
-/// The limit has the id of its quota. -1 is unlimited.
-async fn cluster_limits(call: Call) -> Result<Vec<Value>> {
-    let quota = &call.parent;
-    let gib = |path| quota.at(path).as_f64().map(|mib| mib / MIB_PER_GIB);
-    Ok(vec![json!({
-        "id": quota.id(), "cluster": reference("clusters", quota.text("_cluster")),
-        "vcpu_limit": quota.at("_limits/vcpus").as_i64().unwrap_or(-1), "vcpu_usage": quota.at("_usage/vcpus"),
-        "memory_limit": gib("_limits/memory_mib").unwrap_or(-1.0), "memory_usage": gib("_usage/memory_mib"),
-    })])
+pub(super) fn project_path(quota: &Value) -> String {
+    format!("projects/{}", encoded(quota.key()))
 }
 
-async fn storage_limits(call: Call) -> Result<Vec<Value>> {
-    let gib = |path| call.parent.at(path).as_f64().map(|bytes| bytes / GIB);
-    let limit = gib("_limits/storage_bytes").map_or(-1, |gib| gib as i64);
-    Ok(vec![json!({"id": call.parent.id(), "limit": limit, "usage": gib("_usage/storage_bytes")})])
+/// The quotas of all data centers.
+pub(crate) async fn all(call: &Call) -> Result<Arc<Vec<Value>>> {
+    let load = async {
+        let (views, clusters) = (call.read_list::<QuotaView>("quotas").await?, call.all("clusters").await?);
+        let of_clusters = clusters.values().map(|cluster| {
+            let quota = views.iter().find(|it| it.cluster_name == cluster.key());
+            json!({
+                "id": id_of_cluster(cluster.id()), "name": cluster.key(), "_key": cluster.key(),
+                "data_center": cluster["data_center"], "_cluster": cluster.id(),
+                "_limits": quota.map(|it| it.limits), "_usage": quota.map(|it| it.usage),
+            })
+        });
+        let projects = call.read_list::<ProjectView>("projects?objects=false").await?;
+        let (annotations, data_centers) = (call.site_annotations().await?, call.all("datacenters").await?);
+        let of_projects = projects.iter().map(|it| {
+            let id = id_of_project(it.id);
+            let home = annotations.get(&annotation_key(&id, HOME)).filter(|id| data_centers.contains_key(*id));
+            let cluster = clusters.values().find(|cluster| it.clusters.iter().any(|name| name == cluster.key()));
+            let data_center = home.map(String::as_str).or(cluster.map(|it| it["data_center"].id()));
+            let data_center = data_center.or(data_centers.keys().next().map(String::as_str));
+            json!({
+                "id": id, "name": it.name, "_key": it.name,
+                "data_center": data_center.map(|id| reference("datacenters", id)),
+                "_limits": it.limits, "_usage": it.usage, "_project": {"clusters": it.clusters, "domains": it.domains},
+                // What a project with members may use is an access rule, which this API never widens.
+                "_is_managed": home.is_some() && it.members.is_empty(),
+            })
+        });
+        Ok(of_clusters.chain(of_projects).collect())
+    };
+    call.cached("all quotas", load).await
 }
 
-fn read_limit(call: &Call, path: &str, unit: f64) -> Result<Option<u64>> {
-    match call.input.number::<f64>(path)? {
-        None | Some(-1.0) => Ok(None),
-        Some(limit @ 0.0..1e9) => Ok(Some((limit * unit) as u64)),
-        Some(_) => Err(call.input.invalid(path, "is out of range; use -1 for no limit")),
+/// What a project calls a cluster or a storage domain.
+pub(super) fn native_name(object: &Value) -> Value {
+    object.get("_key").unwrap_or(&object["name"]).clone()
+}
+
+/// The clusters or storage domains of the quota's data center.
+pub(super) async fn usable(call: &Call, quota: &Value, kind: &LimitKind) -> Result<Vec<Value>> {
+    let data_centers = call.all("datacenters").await?;
+    let name = data_centers.get(quota["data_center"].id()).map_or("", Tree::key);
+    call.all_where(kind.collection, |it| it["_data_center"] == name && it["type"] != "export").await
+}
+
+/// A quota of oVirt restricts no networks, and covers clusters and domains that are added later. A project lists them.
+async fn update_grants(call: &Call, quota: &Value) -> Result {
+    if quota["_is_managed"] != true {
+        return Ok(());
+    }
+    let projects = call.read_list::<ProjectView>("projects").await?;
+    let owned = projects.iter().flat_map(|it| &it.objects).filter(|it| it.kind == ProjectObjectKind::Network);
+    let owned: BTreeSet<_> = owned.map(|it| it.name.as_str()).collect();
+    let networks = call.all("networks").await?;
+    let networks: BTreeSet<_> = networks.values().map(Tree::key).filter(|name| !owned.contains(name)).collect();
+    let mut body = json!({"networks": networks});
+    for kind in KINDS {
+        if !kind.has_named_limits(call, quota).await? {
+            body[kind.grants] = usable(call, quota, kind).await?.iter().map(native_name).collect();
+        }
+    }
+    call.patch(&project_path(quota), body).await
+}
+
+async fn add(call: Call) -> Result<String> {
+    let name = call.input.required("name")?;
+    let id = id_of_project(call.write("POST", "projects", json!({"name": name})).await?.seq.0);
+    let quota = json!({"id": id, "_key": name, "data_center": {"id": call.parent.id()}, "_is_managed": true});
+    let completed = async {
+        update_grants(&call, &quota).await?;
+        call.annotate_site(json!({annotation_key(&id, HOME): call.parent.id()})).await
+    };
+    match completed.await {
+        Ok(()) => Ok(id),
+        Err(fault) => Err(call.undo_creation(&project_path(&quota), fault).await),
     }
 }
 
-async fn add_cluster_limit(call: Call) -> Result<String> {
-    if call.referenced("cluster", "clusters").await?.is_some_and(|it| call.parent["_cluster"] != it.id()) {
-        return Err(call.input.invalid("cluster", "must be the cluster that the quota is named after"));
+async fn update(call: Call) -> Result {
+    match call.item["_cluster"].is_null() {
+        true => call.patch(&project_path(&call.item), json!({"name": call.input.word("name")?})).await,
+        false => call.finish_input(),
     }
-    let (vcpus, memory) = (read_limit(&call, "vcpu_limit", 1.0)?, read_limit(&call, "memory_limit", MIB_PER_GIB)?);
-    set(&call, json!({"vcpus": vcpus, "memory_mib": memory})).await
 }
 
-async fn set(call: &Call, change: Value) -> Result<String> {
-    let path = format!("clusters/{}/quota", encoded(call.parent.text("name")));
-    call.write("PUT", &path, call.parent["_limits"].clone().merged(change)).await?;
-    Ok(call.parent.id().to_owned())
+async fn remove(call: Call) -> Result {
+    match call.item["_cluster"].is_null() {
+        true => call.delete(&project_path(&call.item)).await,
+        false => Err(Fault::conflict("the quota of a cluster is removed with the cluster; remove its limits instead")),
+    }
+}
+
+/// The id and the name of the project that owns a VM or a disk.
+async fn owner(call: &Call, kind: ProjectObjectKind, id: &str) -> Result<Option<(u64, String)>> {
+    let load = async {
+        let projects = call.read_list::<ProjectView>("projects").await?;
+        let owned = projects.iter().flat_map(|project| project.objects.iter().map(move |it| (project, it)));
+        let owners = owned.map(|(project, it)| ((it.kind, it.id.clone()), (project.id, project.name.clone())));
+        Ok(owners.collect::<BTreeMap<_, _>>())
+    };
+    Ok(call.cached("owners", load).await?.get(&(kind, id.to_owned())).cloned())
+}
+
+/// The reference to the quota of a VM or a disk, unless that is the quota of a cluster.
+pub(super) async fn of(call: &Call, kind: ProjectObjectKind, id: &str) -> Result<Option<Value>> {
+    Ok(owner(call, kind, id).await?.map(|(project, _)| json!({"id": id_of_project(project)})))
+}
+
+/// A quota that a request names.
+pub(super) struct Quota(Value);
+
+/// Consumes a reference to a quota.
+pub(super) async fn read(call: &Call, path: &str) -> Result<Option<Quota>> {
+    let wanted = call.input.take(path);
+    let Some(field) = ["id", "name"].into_iter().find(|field| !wanted.text(field).is_empty()) else { return Ok(None) };
+    let found = all(call).await?.iter().find(|it| it.text(field).eq_ignore_ascii_case(wanted.text(field))).cloned();
+    found
+        .map(|it| Some(Quota(it)))
+        .ok_or_else(|| call.input.invalid(path, "is not a quota; list those of the data center"))
+}
+
+/// The query of a request to `/v1` that creates an object within the quota.
+pub(super) async fn parameter(call: &Call, quota: Option<&Quota>) -> Result<String> {
+    match quota.filter(|it| it.0["_cluster"].is_null()) {
+        Some(Quota(quota)) => update_grants(call, quota).await.map(|()| format!("?project={}", encoded(quota.key()))),
+        None => Ok(String::new()),
+    }
+}
+
+/// Moves a VM with its disks, or a disk.
+pub(super) async fn assign(call: &Call, kind: ProjectObjectKind, id: &str, Quota(quota): &Quota) -> Result {
+    let body = json!({"kind": kind, "name": id});
+    match (owner(call, kind, id).await?, quota["_cluster"].is_null()) {
+        (Some((project, _)), true) if id_of_project(project) == quota.id() => Ok(()),
+        (_, true) => {
+            update_grants(call, quota).await?;
+            call.post(&format!("{}/objects", project_path(quota)), body).await
+        }
+        (Some((_, name)), false) => call.post(&format!("projects/{}/objects/release", encoded(&name)), body).await,
+        (None, false) => Ok(()),
+    }
 }

@@ -4,8 +4,8 @@ use hostd_api::storage::{SnapshotView, VmSnapshots};
 use serde_json::{Value, json};
 use statemachine::storage::{Snapshot, SnapshotKind};
 
+use super::backups;
 use super::vm::{self, Vm};
-use super::{backups, disks};
 use crate::call::Call;
 use crate::collection::Collection;
 use crate::site::id_of;
@@ -16,10 +16,7 @@ use crate::{Fault, Result, Site};
 const PREVIEWED: &str = "ovirt/previewed";
 
 pub(super) fn collections() -> Vec<Collection> {
-    let snapshots =
-        Collection::new("vms/*/snapshots", "snapshot", list).on_add(add).on_remove(remove).action("restore", restore);
-    let disks = |call: Call| async move { disks::named(&call, &call.parent["_disks"]).await };
-    vec![snapshots, Collection::new("vms/*/snapshots/*/disks", "disk", disks)]
+    vec![Collection::new("vms/*/snapshots", "snapshot", list).on_add(add).on_remove(remove).action("restore", restore)]
 }
 
 /// Oldest first.
@@ -36,14 +33,15 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     let active = json!({
         "id": id_of(format!("vm/{vm}/snapshot/active")), "description": "Active VM", "snapshot_type": "active",
         "snapshot_status": "ok", "date": call.parent["creation_time"], "persist_memorystate": false,
+        "_vm": vm, "_vm_name": call.parent["name"],
     });
-    let shown = views.iter().filter(|it| it.kind != SnapshotKind::Checkpoint && backups::id_of_snapshot(it).is_none());
+    let shown = views.iter().filter(|it| !backups::is_checkpoint(it));
     let shown = shown.map(|it| {
         json!({
             "id": it.id, "description": if it.note.is_empty() { &it.name } else { &it.note }, "date": time(it.at),
             "snapshot_type": if it.kind == SnapshotKind::BeforePreview { "preview" } else { "regular" },
             "snapshot_status": if previewed == Some(&it.id.to_string()) { "in_preview" } else { "ok" },
-            "persist_memorystate": it.memory, "_disks": it.disks,
+            "persist_memorystate": it.memory, "_vm": vm,
             "vm": reference("vms", vm).merged(json!({"name": call.parent["name"]})),
         })
     });
@@ -58,21 +56,35 @@ pub(super) async fn take(call: &Call, vm: &str, body: Value) -> Result<SnapshotV
     found.ok_or_else(|| Fault::conflict("the snapshot was deleted right after it was taken"))
 }
 
+/// Consumes `disk_attachments`. Returns `None` for all disks.
+fn read_disks(call: &Call, vm: &Vm) -> Result<Option<Vec<String>>> {
+    let given = call.input.take("disk_attachments");
+    let id =
+        |it: &Value| if it["disk"].id().is_empty() { it.id().to_lowercase() } else { it["disk"].id().to_lowercase() };
+    let chosen: Vec<_> = given["disk_attachment"].elements().iter().map(id).collect();
+    let is_list = given.as_object().is_some_and(|it| it.keys().all(|name| name == "disk_attachment"));
+    let is_empty = given.as_str().is_some_and(|text| text.trim().is_empty());
+    if !(given.is_null() || is_list || is_empty) || chosen.iter().any(|id| vm.device_of(id).is_none()) {
+        return Err(call.input.invalid("disk_attachments", "must have the ids of active disks of the VM"));
+    }
+    // Read-only and shareable disks are in no snapshot.
+    let own: Vec<_> = vm.own_disks().filter(|id| chosen.iter().any(|it| it == id)).map(str::to_owned).collect();
+    Ok((!given.is_null() && own.len() < vm.own_disks().count()).then_some(own))
+}
+
 async fn add(call: Call) -> Result<String> {
     let (input, vm) = (&call.input, Vm::load(&call, call.parent.id()).await?);
-    let chosen: Vec<_> = input.each("disk_attachments/disk_attachment").iter().map(|path| input.take(path)).collect();
-    if !chosen.is_empty() && !vm.own_disks().all(|id| chosen.iter().any(|it| it["disk"].id() == id)) {
-        return Err(input.invalid("disk_attachments", "must have all disks of the VM, or be omitted"));
-    }
+    let disks = read_disks(&call, &vm)?;
     // As in oVirt, the memory of a running guest is saved by default. That of a run once cannot be saved.
-    let memory = input.flag("persist_memorystate")?.unwrap_or(vm.run_once.is_none()) && vm.host.is_some();
+    let memory = input.flag("persist_memorystate")?.unwrap_or(vm.run_once.is_none() && disks.is_none());
+    let memory = memory && vm.host.is_some();
     let name = format!("snapshot-{:.8}", call.backend.new_id().to_string());
-    let body = json!({"name": name, "note": input.required("description")?, "memory": memory});
+    let body = json!({"name": name, "note": input.required("description")?, "memory": memory, "disks": disks});
     Ok(take(&call, call.parent.id(), body).await?.id.to_string())
 }
 
 /// Deleting `before-preview` would commit the preview.
-fn require_regular(snapshot: &Value) -> Result<&str> {
+pub(super) fn require_regular(snapshot: &Value) -> Result<&str> {
     match snapshot.text("snapshot_type") {
         "regular" => Ok(snapshot.id()),
         kind => Err(Fault::conflict(format!("the snapshot has the type {kind}; choose a regular one"))),

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hostd_api::chart::Chart;
-use hostd_api::sample::{NicSample, Sample, SamplePage};
+use hostd_api::kernel_status::KernelStatus;
+use hostd_api::sample::{FilesystemSample, NicSample, Sample, SamplePage, VmSample};
 use hostd_api::usage::{HostUsage, NicUsage, Span, VmUsage};
 use serde_json::{Value, json};
 use statemachine::VmId;
 
+use super::hosts;
 use super::vm::Vm;
 use crate::Result;
 use crate::call::Call;
@@ -54,14 +56,23 @@ async fn measurements(call: &Call, host: &str) -> Result<Arc<Measurements>> {
     if host.is_empty() { Ok(Arc::default()) } else { call.cached(&path, load).await }
 }
 
+/// Empty if the host does not respond, or runs an earlier release.
+pub(super) async fn kernel_status(call: &Call, host: &Value) -> Result<Arc<KernelStatus>> {
+    let path = hosts::path(host) + "/kernel-status";
+    let load = async { Ok(call.read::<KernelStatus>(&path).await.unwrap_or_default()) };
+    if host["_responds"] == true { call.cached(&path, load).await } else { Ok(Arc::default()) }
+}
+
 /// Each entry has a name, a unit and a value.
 fn render(entries: &[(&str, &str, Option<f64>)]) -> Vec<Value> {
     let known = entries.iter().filter_map(|(name, unit, value)| Some((name, unit, value.filter(|it| it.is_finite())?)));
     let statistics = known.map(|(name, unit, value)| {
-        let (kind, datum) = if *unit == "bytes" { ("integer", json!(value as u64)) } else { ("decimal", json!(value)) };
+        let is_counter = name.contains(".total.");
+        let (kind, datum) =
+            if *unit == "bytes" || is_counter { ("integer", json!(value as u64)) } else { ("decimal", json!(value)) };
         json!({
             "id": id_of(format!("statistic/{name}")), "name": name, "description": name, "type": kind, "unit": unit,
-            "kind": if name.starts_with("data.total") { "counter" } else { "gauge" },
+            "kind": if is_counter { "counter" } else { "gauge" },
             "values": {"value": [{"datum": datum}]},
         })
     });
@@ -72,16 +83,22 @@ async fn of_host(call: Call) -> Result<Vec<Value>> {
     let measured = measurements(&call, call.parent.key()).await?;
     let (Some(last), usage) = (&measured.last, measured.host.as_ref()) else { return Ok(Vec::new()) };
     let (host, bytes) = (&last.host, |name, value: u64| (name, "bytes", Some(value as f64)));
+    let (kernel, known) = (kernel_status(&call, &call.parent).await?, |it: Option<u64>| it.map(|it| it as f64));
     Ok(render(&[
         bytes("memory.total", host.memory_total_bytes),
         bytes("memory.used", host.memory_total_bytes.saturating_sub(host.memory_available_bytes)),
         bytes("memory.free", host.memory_available_bytes),
+        ("memory.shared", "bytes", known(kernel.memory_shared_bytes)),
+        ("memory.buffers", "bytes", known(kernel.memory_buffers_bytes)),
+        ("memory.cached", "bytes", known(kernel.memory_cached_bytes)),
+        ("swap.cached", "bytes", known(kernel.swap_cached_bytes)),
         bytes("swap.total", host.swap_total_bytes),
         bytes("swap.free", host.swap_free_bytes),
         bytes("swap.used", host.swap_total_bytes.saturating_sub(host.swap_free_bytes)),
         ("cpu.current.user", "percent", usage.map(|it| it.cpu_user_percent)),
         ("cpu.current.system", "percent", usage.map(|it| it.cpu_system_percent)),
         ("cpu.current.idle", "percent", usage.map(|it| (100.0 - it.cpu_user_percent - it.cpu_system_percent).max(0.0))),
+        ("cpu.load.avg.5m", "none", kernel.load_5min),
         ("boot.time", "none", Some(last.at.as_second() as f64 - (last.uptime_ms / 1000) as f64)),
     ]))
 }
@@ -94,6 +111,9 @@ fn of_nic(total: Option<&NicSample>, rate: Option<&NicUsage>) -> Vec<Value> {
         ("data.current.tx.bps", "bits_per_second", rate.map(|it| it.sent_bytes_per_s * 8.0)),
         ("data.total.rx", "bytes", total.map(|it| it.received_bytes as f64)),
         ("data.total.tx", "bytes", total.map(|it| it.sent_bytes as f64)),
+        // oVirt counts dropped packets as errors.
+        ("errors.total.rx", "none", total.map(|it| it.received_dropped as f64)),
+        ("errors.total.tx", "none", total.map(|it| it.sent_dropped as f64)),
     ])
 }
 
@@ -120,16 +140,48 @@ async fn of_vm(call: Call) -> Result<Vec<Value>> {
         (guest, memory) =
             (chart.points.last().map(|it| it.cpu_percent), chart.points.last().and_then(|it| it.memory_percent));
     }
-    let (installed, hypervisor) = (vm["memory"].as_f64(), usage.map(|it| it.devices_cpu_percent));
+    let sample = measured.last.as_ref().and_then(|last| last.vms.get(&vm.id().parse().ok()?));
+    let defined = ["sockets", "cores", "threads"].iter().filter_map(|it| vm.at("cpu/topology")[it].as_f64()).product();
+    // In oVirt, 100 percent is one vCPU.
+    let vcpus = sample.map_or(defined, |it| it.vcpus.len().max(1) as f64);
+    let (guest, hypervisor) = (guest.map(|it| it * vcpus), usage.map(|it| it.devices_cpu_percent * vcpus));
+    let (installed, reported) = (vm["memory"].as_f64(), sample.and_then(|it| it.memory));
     let elapsed_ms = vm["start_time"].time_ms().map(|start| call.environment.now.as_millisecond() - start);
-    Ok(render(&[
+    let mut statistics = render(&[
         ("memory.installed", "bytes", installed),
         ("memory.used", "bytes", installed.zip(memory).map(|(bytes, percent)| bytes * percent / 100.0)),
+        ("memory.free", "bytes", reported.map(|it| it.available_bytes as f64)),
+        ("memory.cached", "bytes", reported.and_then(|it| it.caches_bytes).map(|it| it as f64)),
         ("cpu.current.guest", "percent", guest),
         ("cpu.current.hypervisor", "percent", hypervisor),
         ("cpu.current.total", "percent", guest.map(|guest| guest + hypervisor.unwrap_or(0.0))),
+        ("migration.progress", "percent", Some(migration_percent(&call).await?)),
         ("elapsed.time", "seconds", elapsed_ms.map(|ms| (ms.max(0) / 1000) as f64)),
-    ]))
+    ]);
+    statistics.extend(sample.filter(|it| !it.filesystems.is_empty()).map(filesystem_usage));
+    Ok(statistics)
+}
+
+async fn migration_percent(call: &Call) -> Result<f64> {
+    if call.parent["status"] != "migrating" {
+        return Ok(0.0);
+    }
+    let progress = Vm::load(call, call.parent.id()).await?.migration.as_ref().and_then(|it| it.progress);
+    let percent = |sent: u64, remaining: u64| 100.0 * sent as f64 / sent.saturating_add(remaining).max(1) as f64;
+    Ok(progress.map_or(0.0, |it| percent(it.sent_bytes, it.remaining_bytes)))
+}
+
+/// oVirt's only statistic whose value is text: JSON, with numbers as strings.
+fn filesystem_usage(sample: &VmSample) -> Value {
+    let describe = |(path, it): (&String, &FilesystemSample)| {
+        let [total, used] = [it.total_bytes, it.used_bytes].map(|bytes| bytes.to_string());
+        json!({"path": path, "total": total, "used": used})
+    };
+    let (name, usage) = ("disks.usage", sample.filesystems.iter().map(describe).collect::<Value>());
+    json!({
+        "id": id_of(format!("statistic/{name}")), "name": name, "description": name, "type": "string", "unit": "none",
+        "kind": "gauge", "values": {"value": [{"detail": usage.to_string()}]},
+    })
 }
 
 async fn of_disk(call: Call) -> Result<Vec<Value>> {
@@ -140,8 +192,9 @@ async fn of_disk(call: Call) -> Result<Vec<Value>> {
     Ok(render(&[
         ("data.current.read", RATE, usage.map(|it| it.read_bytes_per_s)),
         ("data.current.write", RATE, usage.map(|it| it.written_bytes_per_s)),
-        ("disk.read.latency", "seconds", usage.and_then(|it| it.read_latency_s)),
-        ("disk.write.latency", "seconds", usage.and_then(|it| it.write_latency_s)),
-        ("disk.flush.latency", "seconds", usage.and_then(|it| it.flush_latency_s)),
+        // As in oVirt, the latency of no requests is 0.
+        ("disk.read.latency", "seconds", usage.map(|it| it.read_latency_s.unwrap_or(0.0))),
+        ("disk.write.latency", "seconds", usage.map(|it| it.write_latency_s.unwrap_or(0.0))),
+        ("disk.flush.latency", "seconds", usage.map(|it| it.flush_latency_s.unwrap_or(0.0))),
     ]))
 }

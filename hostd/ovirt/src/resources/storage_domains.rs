@@ -1,22 +1,29 @@
 //! Storage domains, and their attachment to a data center.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use hostd_api::host::HostView;
-use hostd_api::storage::DomainView;
+use hostd_api::storage::{DiskView, DomainView};
 use serde_json::{Value, json};
 use statemachine::storage::{DomainPlace, DomainStatus};
 
+use super::export_domains::{self, is_export};
 use super::{data_centers, hosts};
-use crate::call::{Call, SHORT_WAIT};
+use crate::call::{Call, SHORT_WAIT, annotation_key};
 use crate::collection::Collection;
 use crate::input::Input;
 use crate::search::Field::{Choice, Text};
+use crate::site::decode;
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
 const GIB: u64 = 1 << 30;
+/// A host must mount or log in to a new domain first.
+const INITIALIZATION_WAIT: Duration = Duration::from_secs(120);
+/// The annotation of a data domain that was created as an ISO domain.
+const IS_ISO: &str = "is_iso";
 const STATUSES: &str = "active inactive locked maintenance detaching unattached unknown";
 const NFS_VERSIONS: &[(&str, Option<&str>)] = &[
     ("auto", None),
@@ -34,11 +41,7 @@ pub(super) fn collections() -> Vec<Collection> {
             ("status", Choice("status", STATUSES)),
             ("type", Choice("storage/type", "nfs iscsi fcp localfs posixfs glusterfs")),
         ])
-        .constants(json!({
-            "type": "data", "storage_format": "v5", "master": false, "backup": false,
-            "wipe_after_delete": false, "discard_after_delete": false,
-        }))
-        .annotated(&["description", "comment"])
+        .constants(json!({"master": false}))
         .on_add(add)
         .on_update(update)
         .on_remove(remove);
@@ -47,23 +50,18 @@ pub(super) fn collections() -> Vec<Collection> {
         .on_remove(|call| set_phase(call, "detached"))
         .action("activate", |call| set_phase(call, "active"))
         .action("deactivate", |call| set_phase(call, "maintenance"));
-    let own_connection = |call: Call| async move { Ok(vec![connection(&call.parent)]) };
-    let connections =
-        |call: Call| async move { Ok(call.all("storagedomains").await?.values().map(connection).collect()) };
-    vec![
-        domains,
-        attached,
-        Collection::new("storagedomains/*/storageconnections", "storage_connection", own_connection),
-        Collection::new("storageconnections", "storage_connection", connections),
-    ]
+    vec![domains, attached]
 }
 
-/// A connection is part of its domain.
-fn connection(domain: &Value) -> Value {
-    domain["storage"].clone().merged(json!({"id": domain.id(), "volume_group": null}))
+/// The id of a domain that the element `path` names as the place of a disk.
+pub(super) fn require_data(input: &Input, path: &str, domain: &Value) -> Result<String> {
+    match is_export(domain) {
+        true => Err(input.invalid(path, "is an export domain; choose a data domain")),
+        false => Ok(domain.id().to_owned()),
+    }
 }
 
-fn storage(place: &DomainPlace) -> Value {
+pub(super) fn storage(place: &DomainPlace) -> Value {
     match place {
         DomainPlace::Local { path, .. } => json!({"type": "localfs", "path": path}),
         DomainPlace::Shared { path } => json!({"type": "posixfs", "path": path}),
@@ -78,6 +76,7 @@ fn storage(place: &DomainPlace) -> Value {
             json!({
                 "type": if iscsi.is_some() { "iscsi" } else { "fcp" }, "target": iscsi.as_ref().map(|it| &it.target),
                 "address": portal.map(|it| it.ip()), "port": portal.map(|it| it.port()),
+                "_portals": iscsi.as_ref().map(|it| &it.portal),
                 "volume_group": {"logical_units": {"logical_unit": units}},
             })
         }
@@ -85,7 +84,11 @@ fn storage(place: &DomainPlace) -> Value {
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
-    let data_centers = data_centers::views(&call).await?;
+    let (data_centers, annotations) = (data_centers::views(&call).await?, call.site_annotations().await?);
+    let (disks, mut committed) = (call.read_list::<DiskView>("disks").await?, BTreeMap::new());
+    for disk in disks.iter() {
+        *committed.entry(&disk.storage).or_insert(0) += disk.bytes;
+    }
     let render = |it: &DomainView| {
         let status = match it.status {
             DomainStatus::Uninitialized => "locked",
@@ -98,6 +101,8 @@ async fn list(call: Call) -> Result<Vec<Value>> {
         let owner = data_centers.iter().find(|owner| owner.storage.contains(&it.name) && status != "unattached");
         json!({
             "id": it.id, "name": it.name, "status": status, "storage": storage(&it.place),
+            "type": if annotations.contains_key(&annotation_key(&it.id.to_string(), IS_ISO)) { "iso" } else { "data" },
+            "committed": committed.get(&it.name).unwrap_or(&0),
             // The Prometheus exporter reads only this status.
             "external_status": if it.status == DomainStatus::Inactive { "error" } else { "ok" },
             "available": it.space.map(|it| it.free_bytes),
@@ -108,7 +113,8 @@ async fn list(call: Call) -> Result<Vec<Value>> {
             "_data_center": owner.map(|it| &it.name),
         })
     };
-    Ok(call.read_list("storage").await?.iter().map(render).collect())
+    let exports = export_domains::list(&call).await?;
+    Ok(call.read_list("storage").await?.iter().map(render).chain(exports).collect())
 }
 
 async fn attached(call: Call) -> Result<Vec<Value>> {
@@ -125,7 +131,10 @@ fn thresholds(input: &Input) -> Result<Value> {
 /// oVirt repeats a LUN for each portal. Returns `place` and `password`.
 fn block_storage(storage: &Input, is_iscsi: bool) -> Result<Value> {
     let (mut luns, mut portals, mut logins) = (Vec::new(), Vec::new(), Vec::new());
-    for unit in storage.each("logical_units/logical_unit").iter().map(|path| storage.part(path)) {
+    let units = ["logical_units/logical_unit", "volume_group/logical_units/logical_unit"].map(|it| storage.each(it));
+    // A LUN that is in use is rejected all the same.
+    storage.accept_hints(&["override_luns"]);
+    for unit in units.iter().flatten().map(|path| storage.part(path)) {
         luns.extend(Some(unit.required("id")?).filter(|lun| !luns.contains(lun)));
         let port = unit.number("port")?.unwrap_or(3260);
         if is_iscsi {
@@ -144,6 +153,20 @@ fn block_storage(storage: &Input, is_iscsi: bool) -> Result<Value> {
 }
 
 async fn add(call: Call) -> Result<String> {
+    let data_center = call.referenced("data_center", "datacenters").await?;
+    // oVirt requires a host, so none of its clients waits for a domain without one. It attaches a local one itself.
+    let is_unattached = call.input.has("host") && call.input.peek("storage/type") != "localfs";
+    let id = create(&call, is_unattached || data_center.is_some()).await?;
+    if let Some(data_center) = data_center {
+        let domain = call.lookup("storagedomains", &id).await?;
+        let attached = Call::new(&call, "datacenters/*/storagedomains", data_center.into())?.with_item(domain);
+        let kept = |it: Fault| Fault { detail: format!("the domain was added, but not attached: {}", it.detail), ..it };
+        attach_item(attached).await.map_err(kept)?;
+    }
+    Ok(id)
+}
+
+async fn create(call: &Call, is_unattached: bool) -> Result<String> {
     let (storage, host) = (call.input.part("storage"), call.referenced("host", "hosts").await?);
     let types = ["nfs", "posixfs", "localfs", "iscsi", "fcp"].map(|name| (name, name));
     let body = match storage.choice("type", &types)?.ok_or_else(|| storage.missing("type"))? {
@@ -161,15 +184,42 @@ async fn add(call: Call) -> Result<String> {
         }
         block => block_storage(&storage, block == "iscsi")?,
     };
-    let (name, thresholds) = (call.input.required("name")?, thresholds(&call.input)?);
+    let kind = call.input.choice("type", &["data", "iso", "export"].map(|name| (name, name)))?;
+    let name = call.input.required("name")?;
+    // Disks name their domain, so an export domain cannot share a name with another one.
+    if !call.all_where("storagedomains", |it| it["name"] == name).await?.is_empty() {
+        return Err(Fault::conflict(format!("the storage domain {name} exists; choose another name")));
+    }
+    if kind == Some("export") {
+        return export_domains::add(call, &name, decode(body["place"].to_string().as_bytes())?).await;
+    }
+    let thresholds = thresholds(&call.input)?;
     call.post("storage", body.merged(json!({"name": name}))).await?;
     let path = format!("storage/{}", crate::site::encoded(&name));
     call.patch(&path, thresholds).await?;
-    Ok(call.read_item::<DomainView>(&path).await?.id.to_string())
+    let id = call.read_item::<DomainView>(&path).await?.id.to_string();
+    if kind == Some("iso") {
+        call.annotate_site(json!({annotation_key(&id, IS_ISO): "true"})).await?;
+    }
+    if is_unattached || kind == Some("iso") {
+        let mut limit = INITIALIZATION_WAIT;
+        while call.read_item::<DomainView>(&path).await?.status == DomainStatus::Uninitialized {
+            if !call.wait(&mut limit).await {
+                let why =
+                    format!("the domain was added, but no host has initialized it; see `quorate storage show {name}`");
+                return Err(Fault::new(504, why));
+            }
+        }
+        set_phase(call.with_item(json!({"id": id})), "detached").await?;
+    }
+    Ok(id)
 }
 
 async fn update(call: Call) -> Result {
-    call.input.accept_hints(&["host", "available", "used", "storage/vfs_type"]);
+    call.input.accept_hints(&["host", "storage/vfs_type"]);
+    if is_export(&call.item) {
+        return call.finish_input();
+    }
     // Ansible repeats the LUNs in the form of a new domain.
     let ids =
         |units: &Value| units["logical_unit"].elements().iter().map(|it| it.id().to_owned()).collect::<BTreeSet<_>>();
@@ -182,22 +232,34 @@ async fn update(call: Call) -> Result {
 
 async fn remove(call: Call) -> Result {
     call.input.accept_hints(&["?host"]);
+    if is_export(&call.item) {
+        return export_domains::remove(&call).await;
+    }
     let body = json!({"force": call.input.is_set("?destroy")?});
     call.write("DELETE", &format!("storage/{}", call.item.id()), body).await.map(drop)
 }
 
 async fn set_phase(call: Call, phase: &str) -> Result {
+    if is_export(&call.item) {
+        return export_domains::set_phase(&call, phase).await;
+    }
     let (path, mut limit) = (format!("storage/{}", call.item.id()), SHORT_WAIT);
     call.patch(&path, json!({"phase": phase})).await?;
     while call.read_item::<DomainView>(&path).await?.status == DomainStatus::Detaching && call.wait(&mut limit).await {}
     Ok(())
 }
 
-/// A new domain is active in the data center of the host that added it, whereas oVirt's is unattached.
 async fn attach(call: Call) -> Result<String> {
-    let call = call.with_item(call.body_as_reference("storagedomains").await?);
+    attach_item(call.with_item(call.body_as_reference("storagedomains").await?)).await
+}
+
+/// A domain that was added without a host is active in some data center, and leaves it while it is empty.
+async fn attach_item(call: Call) -> Result<String> {
     let (domain, path) = (&call.item, format!("storage/{}", call.item.id()));
-    if domain["_data_center"] != call.parent["name"] {
+    if is_export(domain) && domain["status"] != "unattached" && domain["_data_center"] != call.parent["name"] {
+        return Err(Fault::conflict("the domain is attached to another data center; detach it there first"));
+    }
+    if !is_export(domain) && domain["_data_center"] != call.parent["name"] {
         if domain["status"] != "unattached" {
             if call.read_item::<DomainView>(&path).await?.disks > 0 {
                 return Err(Fault::conflict("the domain is in use in another data center; detach it there first"));

@@ -1,4 +1,4 @@
-//! Tags. In Quorate a tag exists while a VM has it, so an annotation of the site declares one in advance.
+//! Tags. In Quorate only VMs have tags, and a tag exists while a VM has it. Annotations of the site hold the rest.
 
 use std::collections::BTreeSet;
 
@@ -6,32 +6,51 @@ use serde_json::{Value, json};
 
 use super::ZERO_ID;
 use super::catalogs::named;
+use super::memberships::Membership;
 use super::vm::{self, Vm};
-use crate::call::{Call, with_prefix};
+use crate::call::{Call, annotation_key, with_prefix};
 use crate::collection::Collection;
 use crate::site::if_visible;
+use crate::stored::{OWN_PREFIX, site_prefix};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
 /// Followed by the tag in lower case. The value is its spelling.
 const KEY_PREFIX: &str = "ovirt/tag/";
+const PARENT: &str = "parent_tag";
+const TAGS: Membership = Membership("tag");
+const OWNERS: [&str; 5] = ["vms", "hosts", "templates", "users", "groups"];
 
 pub(super) fn collections() -> Vec<Collection> {
-    let tags = Collection::new("tags", "tag", list)
-        .annotated(&["description"])
-        .on_add(add)
-        .on_update(|call: Call| async move { require_root_parent(&call).await })
-        .on_remove(remove);
-    let unassign = |call: Call| async move { change(&call, call.parent.id(), "remove_tags", call.item.key()).await };
-    vec![tags, Collection::new("vms/*/tags", "tag", of_vm).on_add(assign).on_remove(unassign)]
+    let tags = Collection::new("tags", "tag", list).on_add(add).on_update(update).on_remove(remove);
+    let assigned = OWNERS.map(|kind| {
+        let own = |call: Call| async move { render(&call, keys_of(&call, &call.parent).await?).await };
+        Collection::new(&format!("{kind}/*/tags"), "tag", own)
+            .on_add(move |call| assign(call, kind))
+            .on_remove(move |call: Call| async move { set(&call, kind, &call.parent, call.item.key(), false).await })
+    });
+    [tags].into_iter().chain(assigned).collect()
+}
+
+/// The object as it appears in its stored elements' keys, so that its tags are removed with it.
+fn holder(owner: &Value) -> String {
+    let path = owner.text("href").rsplit('/').nth(1).unwrap_or_default();
+    let prefix = site_prefix(Collection::find(path).map_or("", |it| it.singular), owner.id());
+    prefix.trim_start_matches(OWN_PREFIX).trim_end_matches('/').to_owned()
+}
+
+pub(crate) async fn keys_of(call: &Call, owner: &Value) -> Result<BTreeSet<String>> {
+    let native = owner["_tags"].elements().iter().filter_map(Tree::scalar);
+    Ok(native.chain(TAGS.of(&*call.site_annotations().await?, &holder(owner))).collect())
 }
 
 async fn render(call: &Call, keys: BTreeSet<String>) -> Result<Vec<Value>> {
     let annotations = call.site_annotations().await?;
     let tags = keys.iter().map(|key| {
         let (tag, name) = (named("tags", key), annotations.get(&format!("{KEY_PREFIX}{key}")).unwrap_or(key));
-        let description = annotations.get(&crate::call::annotation_key(tag.id(), "description"));
-        tag.merged(json!({"name": name, "_key": key, "description": description, "parent": reference("tags", ZERO_ID)}))
+        let parent = annotations.get(&annotation_key(tag.id(), PARENT));
+        let parent = parent.map_or(reference("tags", ZERO_ID), |key| named("tags", key));
+        tag.merged(json!({"name": name, "_key": key, "parent": parent}))
     });
     Ok(tags.collect())
 }
@@ -45,15 +64,23 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     Ok([vec![json!({"id": ZERO_ID, "name": "root"})], render(&call, keys).await?].concat())
 }
 
-async fn of_vm(call: Call) -> Result<Vec<Value>> {
-    render(&call, call.parent["_tags"].elements().iter().filter_map(Tree::scalar).collect()).await
+/// The tag, and then all tags below it.
+async fn subtree(call: &Call, tag: &Value) -> Result<Vec<Value>> {
+    let (all, mut found, mut next) = (call.all("tags").await?, vec![tag.clone()], 0);
+    while let Some(parent) = found.get(next).map(|it| it.id().to_owned()) {
+        found.extend(all.values().filter(|it| it["parent"].id() == parent && it.id() != tag.id()).cloned());
+        next += 1;
+    }
+    Ok(found)
 }
 
-async fn require_root_parent(call: &Call) -> Result {
-    match call.referenced("parent", "tags").await?.is_none_or(|parent| parent.id() == ZERO_ID) {
-        true => Ok(()),
-        false => Err(call.input.invalid("parent", "must be `root`, because Quorate's tags are not nested")),
-    }
+/// Keeps a tag that exists only on VMs, once something else refers to it.
+fn declaration(tag: &Value) -> Value {
+    if tag.id() == ZERO_ID { json!({}) } else { json!({format!("{KEY_PREFIX}{}", tag.key()): tag["name"]}) }
+}
+
+fn below(tag: &Value, parent: &Value) -> Value {
+    declaration(tag).merged(declaration(parent)).merged(json!({annotation_key(tag.id(), PARENT): parent.text("_key")}))
 }
 
 fn key_of(call: &Call, name: &str) -> Result<String> {
@@ -61,36 +88,98 @@ fn key_of(call: &Call, name: &str) -> Result<String> {
 }
 
 async fn add(call: Call) -> Result<String> {
-    require_root_parent(&call).await?;
+    let parent = call.referenced("parent", "tags").await?.unwrap_or(reference("tags", ZERO_ID));
     let name = call.input.required("name")?;
     let key = key_of(&call, &name)?;
-    let annotation = format!("{KEY_PREFIX}{key}");
-    if key == "root" || call.site_annotations().await?.contains_key(&annotation) {
+    if key == "root"
+        || parent.key() == key
+        || call.site_annotations().await?.contains_key(&format!("{KEY_PREFIX}{key}"))
+    {
         return Err(Fault::conflict(format!("tag {key} exists; choose another name")));
     }
-    call.annotate_site(json!({annotation: name})).await.map(|()| named("tags", &key).id().to_owned())
+    let tag = named("tags", &key).merged(json!({"name": name, "_key": key}));
+    call.annotate_site(below(&tag, &parent)).await.map(|()| tag.id().to_owned())
 }
 
+async fn update(call: Call) -> Result {
+    let (parent, name) = (call.referenced("parent", "tags").await?, call.input.word("name")?);
+    let mut tag = Value::clone(&call.item);
+    if let Some(parent) = &parent
+        && subtree(&call, &tag).await?.iter().any(|it| it.id() == parent.id())
+    {
+        return Err(call.input.invalid("parent", "cannot be the tag itself or a tag below it"));
+    }
+    if let Some(name) = name {
+        tag = named("tags", &key_of(&call, &name)?).merged(json!({"_key": key_of(&call, &name)?, "name": name}));
+        if call.item.id() == ZERO_ID
+            || tag.key() == "root"
+            || tag.id() != call.item.id() && call.all("tags").await?.contains_key(tag.id())
+        {
+            return Err(Fault::conflict("the tag is the root, or another tag has that name; choose another"));
+        }
+        rename(&call, &tag).await?;
+    }
+    // The annotations of a renamed tag move to its new id afterwards.
+    let change =
+        parent.map(|it| declaration(&it).merged(json!({annotation_key(call.item.id(), PARENT): it.text("_key")})));
+    call.annotate_site(declaration(&tag).merged(change.unwrap_or(json!({})))).await
+}
+
+/// Gives everything that refers to `call.item` the key of `renamed`.
+async fn rename(call: &Call, renamed: &Value) -> Result {
+    let (old, new) = (call.item.key(), renamed.key());
+    if old == new {
+        return Ok(());
+    }
+    for vm in vm::ids(call, &format!("tag=\"{old}\"")).await? {
+        call.patch(&format!("vms/{vm}/metadata"), json!({"add_tags": [new], "remove_tags": [old]})).await?;
+    }
+    let mut change = declaration(renamed).merged(json!({format!("{KEY_PREFIX}{old}"): ""}));
+    for owner in TAGS.holders(&*call.site_annotations().await?, old) {
+        change = change.merged(TAGS.change(&owner, old, false)).merged(TAGS.change(&owner, new, true));
+    }
+    for child in call.all_where("tags", |it| it["parent"].id() == call.item.id()).await? {
+        change[annotation_key(child.id(), PARENT)] = new.into();
+    }
+    call.moved_to(renamed.id());
+    call.annotate_site(change).await
+}
+
+/// As in oVirt, the tags below it are removed too.
 async fn remove(call: Call) -> Result {
-    let key = call.item.key();
-    if key == ZERO_ID {
+    if call.item.id() == ZERO_ID {
         return Err(Fault::conflict("the root tag cannot be removed"));
     }
-    call.annotate_site(json!({format!("{KEY_PREFIX}{key}"): ""})).await?;
-    for vm in vm::ids(&call, &format!("tag=\"{key}\"")).await? {
-        change(&call, &vm, "remove_tags", key).await?;
+    for tag in subtree(&call, &call.item).await?.iter().rev() {
+        let (key, annotations, prefix) = (tag.key(), call.site_annotations().await?, annotation_key(tag.id(), ""));
+        let mut removed: Value =
+            with_prefix(&annotations, &prefix).map(|(it, _)| (format!("{prefix}{it}"), "")).collect();
+        removed[format!("{KEY_PREFIX}{key}")] = "".into();
+        let owners = TAGS.holders(&annotations, key);
+        call.annotate_site(owners.iter().fold(removed, |all, it| all.merged(TAGS.change(it, key, false)))).await?;
+        for vm in vm::ids(&call, &format!("tag=\"{key}\"")).await? {
+            set(&call, "vms", &json!({"id": vm}), key, false).await?;
+        }
     }
     Ok(())
 }
 
-async fn change(call: &Call, vm: &str, how: &str, key: &str) -> Result {
-    call.patch(&format!("vms/{vm}/metadata"), json!({how: [key]})).await
+async fn set(call: &Call, kind: &str, owner: &Value, key: &str, is_set: bool) -> Result {
+    let how = if is_set { "add_tags" } else { "remove_tags" };
+    match kind {
+        "vms" => call.patch(&format!("vms/{}/metadata", owner.id()), json!({how: [key]})).await,
+        _ => call.annotate_site(TAGS.change(&holder(owner), key, is_set)).await,
+    }
 }
 
-async fn assign(call: Call) -> Result<String> {
+async fn assign(call: Call, kind: &str) -> Result<String> {
     let key = match call.input.has("id") {
         true => call.body_as_reference("tags").await?.text("_key").to_owned(),
-        false => key_of(&call, &call.input.required("name")?)?,
+        false => call.input.required("name")?,
     };
-    change(&call, call.parent.id(), "add_tags", &key).await.map(|()| named("tags", &key).id().to_owned())
+    let tag = render(&call, [key_of(&call, &key)?].into()).await?.remove(0);
+    if kind != "vms" {
+        call.annotate_site(declaration(&tag)).await?;
+    }
+    set(&call, kind, &call.parent, tag.key(), true).await.map(|()| tag.id().to_owned())
 }

@@ -1,20 +1,30 @@
 //! Templates. They belong to the site, so a search finds them in every cluster and data center.
+//!
+//! A template of Quorate cannot change. What a client sets is stored, and applied to each VM that this API creates from
+//! it. The template's annotations have the keys of a VM's, below its id in the site.
 
 use hostd_api::storage::{TemplateDevices, TemplateView};
 use serde_json::{Value, json};
+use statemachine::state::{Annotations, Nic};
 
-use super::vm::{self, attachments, nics};
-use super::{MIB, ZERO_ID, data_centers};
-use crate::call::{Call, annotation_key};
+use super::vm::{self, Vm, attachments, boot, copies, nics};
+use super::{MIB, ZERO_ID, check_annotation, data_centers};
+use crate::call::{Call, annotation_key, with_prefix};
 use crate::collection::Collection;
+use crate::model::{ObjectType, Treatment};
 use crate::search::Field::{Choice, Text};
 use crate::site::if_visible;
+use crate::stored::{self, OWN_PREFIX};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
-/// What a template records of its VM, because `/v1` does not show it.
-const INHERITED: [&str; 5] = ["os/type", "type", "bios/type", "cluster/id", "cluster/href"];
-const TOPOLOGY: [&str; 3] = ["cpu/topology/sockets", "cpu/topology/cores", "cpu/topology/threads"];
+/// The settings of the source VM, because `/v1` does not show those of a template.
+const SOURCE: &str = "ovirt/source";
+/// The NICs that replace those of the source VM.
+const NICS: &str = "ovirt/nics";
+const CLUSTER: &str = "ovirt/cluster/id";
+/// Each VM has its own.
+const NOT_INHERITED: [&str; 5] = ["name", "description", "comment", "delete_protected", "quota"];
 
 pub(super) fn collections() -> Vec<Collection> {
     let templates = Collection::new("templates", "template", list)
@@ -24,55 +34,90 @@ pub(super) fn collections() -> Vec<Collection> {
             ("vm", Text("_vms")),
             ("status", Choice("status", "ok locked illegal")),
         ])
-        .constants(vm::constants())
-        .annotated(&["description", "comment", "version/version_name"])
         .on_add(add)
         .on_update(update)
-        .on_remove(|call: Call| async move { call.delete(&format!("templates/{}", call.item.id())).await });
-    let disks = |call: Call| async move {
-        let disks = devices(&call).await?.disks.into_iter().enumerate();
-        Ok(disks.map(|(index, disk)| attachments::render(&call.parent, "template", &disk, index == 0)).collect())
-    };
-    let nics = |call: Call| async move {
-        Ok(devices(&call).await?.nics.iter().map(|nic| nics::render(&call.parent, "template", nic)).collect())
-    };
-    vec![
-        templates,
-        Collection::new("templates/*/diskattachments", "disk_attachment", disks),
-        Collection::new("templates/*/nics", "nic", nics),
-    ]
+        .action("export", super::exports::export_template)
+        .action("exporttopathonhost", super::ova::export_template)
+        .on_remove(remove);
+    let nics = Collection::new("templates/*/nics", "nic", list_nics)
+        .on_add(add_nic)
+        .on_update(update_nic)
+        .on_remove(remove_nic);
+    vec![templates, Collection::new("templates/*/diskattachments", "disk_attachment", list_disks), nics]
 }
 
-async fn devices(call: &Call) -> Result<TemplateDevices> {
-    match call.parent.id() {
+/// The template's annotations, with the keys that a VM would have.
+async fn annotations(call: &Call, template: &str) -> Result<Annotations> {
+    let (all, prefix) = (call.object_annotations().await?, annotation_key(template, ""));
+    Ok(with_prefix(&all, &prefix).map(|(path, value)| (format!("{OWN_PREFIX}{path}"), value.to_owned())).collect())
+}
+
+async fn annotate(call: &Call, template: &str, values: Value) -> Result {
+    let values = values.as_object().into_iter().flatten();
+    let moved =
+        values.filter_map(|(key, it)| Some((annotation_key(template, key.strip_prefix(OWN_PREFIX)?), it.clone())));
+    call.annotate_site(moved.collect()).await
+}
+
+/// The annotations for a VM that is made from the template.
+pub(super) async fn inherited(call: &Call, template: &str) -> Result<Annotations> {
+    let mut inherited = copies::inheritable_of(&annotations(call, template).await?);
+    inherited.extend((template != ZERO_ID).then(|| (vm::TEMPLATE.to_owned(), template.to_owned())));
+    Ok(inherited)
+}
+
+/// The elements of `tree` that a VM applies and inherits.
+fn settings_in(tree: &Value) -> Value {
+    let Some(vm_type) = ObjectType::find("vm") else { return Value::Null };
+    vm_type.filter(tree, &mut |element| {
+        element.row.is_some_and(|row| matches!(row.treatment, Treatment::Applied(_)))
+            && !NOT_INHERITED.contains(&element.path)
+    })
+}
+
+/// What clients have set on a template or an instance type, as elements of a new VM.
+pub(super) async fn settings(call: &Call, type_name: &str, id: &str) -> Result<Value> {
+    Ok(settings_in(&stored::explicit(call, type_name, id).await?))
+}
+
+/// `None` unless a client has changed them.
+pub(super) async fn changed_nics(call: &Call, template: &str) -> Result<Option<Vec<Nic>>> {
+    Ok(annotations(call, template).await?.get(NICS).and_then(|text| serde_json::from_str(text).ok()))
+}
+
+pub(super) async fn devices(call: &Call, template: &str) -> Result<TemplateDevices> {
+    match template {
         ZERO_ID => Ok(TemplateDevices { disks: Vec::new(), nics: Vec::new() }),
         id => call.read_item(&format!("templates/{id}/devices")).await,
     }
 }
 
 async fn list(call: Call) -> Result<Vec<Value>> {
-    let (views, annotations) = (call.read_list::<TemplateView>("templates").await?, call.site_annotations().await?);
-    let data_centers = data_centers::views(&call).await?;
+    let (views, data_centers) = (call.read_list::<TemplateView>("templates").await?, data_centers::views(&call).await?);
     let blank = json!({
-        "id": ZERO_ID, "name": "Blank", "status": "ok", "memory": vm::DEFAULT_MEMORY_MIB * MIB, "type": "server",
-        "os": {"type": "other"}, "bios": {"type": "cluster_default"},
+        "id": ZERO_ID, "name": "Blank", "status": "ok", "memory": vm::DEFAULT_MEMORY_MIB * MIB,
+        "os": {"type": "other"}, "bios": {"type": "cluster_default"}, "sso": {"methods": {}},
         "cpu": {"topology": {"sockets": 1, "cores": 1, "threads": 1}},
-        "version": {"version_number": 1, "version_name": "", "base_template": reference("templates", ZERO_ID)},
+        "version": {"version_number": 1, "base_template": reference("templates", ZERO_ID)},
         "_data_centers": data_centers.iter().map(|it| &it.name).collect::<Vec<_>>(),
         "_clusters": data_centers.iter().flat_map(|it| &it.clusters).collect::<Vec<_>>(),
     });
     let mut all = vec![blank.clone()];
     for versions in views.chunk_by(|a, b| a.name == b.name) {
         for it in versions {
+            let own = annotations(&call, &it.id.to_string()).await?;
             let mut template = blank.clone().merged(json!({
-                "id": it.id, "name": it.name, "description": it.note, "status": if it.ready { "ok" } else { "locked" },
+                "id": it.id, "name": it.name, "_key": it.name, "description": it.note,
+                "status": if it.ready { "ok" } else { "locked" },
                 "memory": it.memory_mib * MIB, "cpu": {"topology": {"cores": it.vcpus}},
                 "version": {"version_number": it.version, "base_template": reference("templates", versions[0].id)},
                 "_is_later_version": it.id != versions[0].id,
+                "cluster": own.get(CLUSTER).map(|id| reference("clusters", id)),
             }));
-            for path in INHERITED.iter().chain(&TOPOLOGY) {
-                if let Some(value) = annotations.get(&annotation_key(template.id(), path)) {
-                    template.set(path, value.as_str());
+            let source: Value = own.get(SOURCE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+            for (path, value_type) in ObjectType::find("template").into_iter().flat_map(ObjectType::stored) {
+                if let Some(value) = value_type.normalize(source.at(path)).ok().filter(|it| !it.is_null()) {
+                    template.set(path, value);
                 }
             }
             all.push(template);
@@ -92,39 +137,144 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     Ok(all)
 }
 
-async fn add(mut call: Call) -> Result<String> {
-    let mut source = call.part("vm", json!({}));
-    let mut vm = source
-        .body_as_reference("vms")
-        .await
-        .map_err(|it| call.input.invalid("vm", &format!("is invalid: {}", it.detail)))?;
-    source.expected = vm.clone().into();
-    let storage = vm::create::read_target_domain(&source).await?;
-    let base = call.referenced("version/base_template", "templates").await?;
-    let name = call.input.word("name")?;
-    let name = base.as_ref().and_then(|it| it["name"].scalar()).or(name).ok_or_else(|| call.input.missing("name"))?;
-    if name == "Blank" || base.is_none() && !call.all_where("templates", |it| it["name"] == name).await?.is_empty() {
-        return Err(Fault::conflict(format!("template {name} exists; set `version/base_template` to add a version")));
+/// Quorate would make a template with a known name the next version of that one.
+async fn require_free_name(call: &Call, name: &str) -> Result {
+    let base = call.item.at("version/base_template").id();
+    let has_name = |it: &Value| (it["name"] == name || it.key() == name) && it.at("version/base_template").id() != base;
+    match call.all_where("templates", has_name).await?.is_empty() {
+        true => Ok(()),
+        false => Err(Fault::conflict(format!("template {name} exists; set `version/base_template` to add a version"))),
     }
-    if let Some(cluster) = call.referenced("cluster", "clusters").await? {
-        vm["cluster"] = reference("clusters", cluster.id());
-    }
-    // The template gets the settings of its VM, so the request may repeat those.
-    call.expected = vm.clone().merged(json!({"id": null})).merged(Value::clone(&call.expected)).into();
-    let note = call.input.text("description")?.filter(|text| text.len() <= 256 && !text.contains(char::is_control));
-    let seal = call.input.is_set("?seal")?;
-    let body = json!({"name": name, "from": {"vm": vm.id()}, "note": note, "storage": storage, "seal": seal});
-    let id = call.start_job("templates", body).await?;
-    let inherited = INHERITED.iter().chain(&TOPOLOGY).map(|path| (annotation_key(&id, path), vm.at(path).scalar()));
-    if_visible(call.annotate_site(inherited.collect()).await)?;
-    Ok(id)
 }
 
-/// Only the annotated elements and the cluster can change.
+async fn add(call: Call) -> Result<String> {
+    if vm::ovf::is_requested(&call) {
+        return vm::ovf::add_template(call).await;
+    }
+    let mut part = call.part("vm", json!({}));
+    let invalid = |it: Fault| call.input.invalid("vm", &format!("is invalid: {}", it.detail));
+    let shown = part.body_as_reference("vms").await.map_err(invalid)?;
+    part.expected = shown.clone().into();
+    let storage = vm::create::read_target_domain(&part).await?;
+    let base = call.referenced("version/base_template", "templates").await?;
+    let name = match (base, call.input.word("name")?) {
+        (Some(base), _) if base.id() == ZERO_ID => {
+            return Err(Fault::conflict("template Blank cannot have versions; omit `version/base_template`"));
+        }
+        (Some(base), _) => base.key().to_owned(),
+        (None, Some(name)) => require_free_name(&call, &name).await.map(|()| name)?,
+        (None, None) => return Err(call.input.missing("name")),
+    };
+    let cluster = call.referenced("cluster", "clusters").await?.unwrap_or_else(|| shown["cluster"].clone());
+    let note = call.input.text("description")?.filter(|text| text.len() <= 256 && !text.contains(char::is_control));
+    let (seal, source) = (call.input.is_set("?seal")?, Vm::load(&call, shown.id()).await?);
+    let body = json!({"name": name, "from": {"vm": shown.id()}, "note": note, "storage": storage, "seal": seal});
+    let written = call.write("POST", "templates", body).await?;
+    let id = written.id.unwrap_or_default();
+    let mut settings = json!({});
+    for (path, _) in ObjectType::find("template").into_iter().flat_map(ObjectType::stored) {
+        settings.set(path, shown.at(path).clone());
+    }
+    // A copy does not keep the serial number.
+    settings["serial_number"].take();
+    let mut values = json!(copies::inheritable(&source));
+    values = values.merged(json!({SOURCE: settings_in(&settings).to_string(), CLUSTER: cluster.id()}));
+    if let Some(disk) = boot::bootable_disk(&source) {
+        values[boot::bootable_key(&disk.id)] = "true".into();
+    }
+    // A failed job takes its template along, which must leave no annotations.
+    call.wait_for_job(written.seq, crate::call::SHORT_WAIT).await?;
+    if_visible(annotate(&call, &id, values).await)?;
+    copies::name_disks(&call, &source.spec.disks, &devices(&call, &id).await?.disks).await.map(|()| id)
+}
+
 async fn update(call: Call) -> Result {
     // Ansible repeats the source, which may be gone.
     call.input.accept_hints(&["vm"]);
+    if let Some(name) = call.input.word("name")? {
+        require_free_name(&call, &name).await?;
+    }
     let cluster = call.referenced("cluster", "clusters").await?.unwrap_or_default();
-    let key = |name| annotation_key(call.item.id(), name);
-    call.annotate_site(json!({key("cluster/id"): cluster["id"], key("cluster/href"): cluster["href"]})).await
+    annotate(&call, call.item.id(), json!({CLUSTER: cluster["id"]})).await
+}
+
+async fn remove(call: Call) -> Result {
+    match call.item["delete_protected"] == true {
+        true => Err(Fault::conflict("the template is protected from deletion; set `delete_protected` to false first")),
+        false => call.delete(&format!("templates/{}", call.item.id())).await,
+    }
+}
+
+/// `/v1` shows it only in the dry run of a clone. It is empty if the caller could not create one now.
+async fn boot_order(call: &Call, template: &str) -> Vec<String> {
+    // A denied write would be audited, and without a leader it would delay the read until its timeout.
+    let session = call.read::<Value>("session").await.unwrap_or_default();
+    if !call.environment.is_current || session["can_create_vms"] != true {
+        return Vec::new();
+    }
+    let body =
+        json!({"name": format!("vm-{}", call.backend.new_id()), "from": {"template": template}, "dry_run": true});
+    let response = call.backend.send("POST", "clones", Some(body)).await;
+    let response: Value = response.ok().and_then(|(_, body)| serde_json::from_slice(&body).ok()).unwrap_or_default();
+    let defined = response["events"].elements().iter().find(|it| it["kind"] == "VmDefined");
+    defined.into_iter().flat_map(|it| it.at("data/spec/boot_order").elements()).filter_map(Tree::scalar).collect()
+}
+
+async fn list_disks(call: Call) -> Result<Vec<Value>> {
+    let (disks, own) = (devices(&call, call.parent.id()).await?.disks, annotations(&call, call.parent.id()).await?);
+    // This API marks the bootable disk of the templates that it makes.
+    let is_ambiguous = disks.len() > 1 && !own.contains_key(SOURCE);
+    let order = if is_ambiguous { boot_order(&call, call.parent.id()).await } else { Vec::new() };
+    let bootable = boot::bootable_among(&disks, &order, &own);
+    let render = |disk| {
+        let interface = json!({"interface": attachments::interface_in(&own, disk)});
+        attachments::render(&call.parent, "template", disk, Some(disk) == bootable).merged(interface)
+    };
+    Ok(disks.iter().map(render).collect())
+}
+
+async fn all_nics(call: &Call) -> Result<(Vec<Nic>, Annotations)> {
+    let (id, own) = (call.parent.id(), annotations(call, call.parent.id()).await?);
+    let connected = match changed_nics(call, id).await? {
+        Some(changed) => changed,
+        None => devices(call, id).await?.nics,
+    };
+    Ok((nics::all(&connected, &own), own))
+}
+
+async fn list_nics(call: Call) -> Result<Vec<Value>> {
+    let (all, own) = all_nics(&call).await?;
+    Ok(all.iter().map(|nic| nics::render(&call.parent, "template", nic, &own)).collect())
+}
+
+async fn write_nics(call: &Call, mut all: Vec<Nic>, values: Value) -> Result {
+    if all.iter().any(|nic| nic.mac.is_some()) {
+        return Err(call.input.invalid("mac", "must be omitted, because each VM gets its own address"));
+    }
+    all.retain(nics::is_connected);
+    let text = json!(all).to_string();
+    check_annotation(&call.input, "nic", &text)?;
+    annotate(call, call.parent.id(), values.merged(json!({NICS: text}))).await
+}
+
+async fn add_nic(call: Call) -> Result<String> {
+    let (mut all, disks) = (all_nics(&call).await?.0, devices(&call, call.parent.id()).await?.disks);
+    let is_free = |id: &str| all.iter().all(|it| it.id != id) && disks.iter().all(|it| it.id != id);
+    let (nic, values) = nics::read_new(&call, |wanted| vm::free_id(wanted, is_free)).await?;
+    let id = nics::render(&call.parent, "template", &nic, &Annotations::new()).id().to_owned();
+    all.push(nic);
+    write_nics(&call, all, values).await.map(|()| id)
+}
+
+async fn update_nic(call: Call) -> Result {
+    let (mut all, _) = all_nics(&call).await?;
+    let (_, nic, values) = nics::read_change(&call, &all, None).await?;
+    all.iter_mut().filter(|it| it.id == nic.id).for_each(|it| it.clone_from(&nic));
+    write_nics(&call, all, values).await
+}
+
+async fn remove_nic(call: Call) -> Result {
+    let (mut all, _) = all_nics(&call).await?;
+    all.retain(|nic| nic.id != call.item.key());
+    write_nics(&call, all, nics::forgotten(call.item.key())).await
 }

@@ -1,12 +1,12 @@
 //! Image transfers. Each is an annotation of the site, so every host can continue it. An upload is an overwrite job.
 
-use hostd_api::storage::{DiskExtents, JobStatus, JobView};
+use hostd_api::storage::{DiskExtents, JobStatus, JobView, Qcow2Info};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use statemachine::state::Annotations;
 use uuid::Uuid;
 
-use super::{backups, disks};
+use super::{backups, disk_snapshots, disks};
 use crate::call::{Call, SHORT_WAIT, with_prefix};
 use crate::collection::Collection;
 use crate::site::if_visible;
@@ -29,6 +29,21 @@ pub(crate) struct Transfer {
     backup: Option<Uuid>,
     request: Request,
     changed_s: i64,
+    #[serde(default)]
+    pub(crate) options: Options,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Options {
+    /// The data is a qcow2 file, and not the content that the guest sees.
+    pub(crate) is_cow: bool,
+    /// What has not changed since [`Source::since`] is reported as holes.
+    pub(crate) is_shallow: bool,
+    disk_snapshot: Option<Uuid>,
+    /// These two have no effect: a transfer stays open until it ends or is forgotten.
+    inactivity_timeout_s: Option<u32>,
+    timeout_policy: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -121,8 +136,11 @@ impl Transfer {
     async fn render(&self, call: &Call, id: &str) -> Result<Value> {
         let phase = self.phase(call).await?;
         let url = if self.has_ended() { None } else { Some(call.backend.transfer_url(id)?) };
+        let Options { is_cow, is_shallow, disk_snapshot, inactivity_timeout_s, timeout_policy } = &self.options;
         Ok(json!({
-            "id": id, "phase": phase, "format": "raw", "shallow": false, "transfer_url": url, "proxy_url": url,
+            "id": id, "phase": phase, "transfer_url": url, "proxy_url": url, "shallow": is_shallow,
+            "format": super::name_in(disks::FORMATS, *is_cow), "snapshot": disk_snapshot.map(|id| json!({"id": id})),
+            "inactivity_timeout": inactivity_timeout_s, "timeout_policy": timeout_policy.as_deref().unwrap_or("legacy"),
             "direction": if matches!(self.direction, Direction::Upload { .. }) { "upload" } else { "download" },
             "disk": reference("disks", self.disk), "image": {"id": self.disk},
             "backup": self.backup.map(|id| json!({"id": id})), "host": call.host_reference(call.environment.host),
@@ -162,43 +180,94 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     Ok(all)
 }
 
+/// Consumes the reference to what is transferred. Returns the disk, and the disk snapshot if one is named.
+async fn read_subject(call: &Call) -> Result<(Value, Option<Value>)> {
+    let (input, snapshot) = (&call.input, call.input.uuid("snapshot/id")?);
+    let disk = call.referenced(if input.has("disk") { "disk" } else { "image" }, "disks").await?;
+    let Some(id) = snapshot else {
+        // An unsupported element explains more than the missing disk.
+        return match disk {
+            Some(disk) => Ok((disk, None)),
+            None => call.finish_input().and(Err(input.missing("disk"))),
+        };
+    };
+    input.take("snapshot");
+    let state = if_visible(disk_snapshots::find(call, &id.to_string()).await)?;
+    let state = state.filter(|state| disk.as_ref().is_none_or(|disk| disk.id() == state["disk"].id()));
+    let state = state.ok_or_else(|| input.invalid("snapshot", "must be an item of the disk's `disksnapshots`"))?;
+    Ok((call.lookup("disks", state["disk"].id()).await?, Some(state)))
+}
+
+/// What a download outside a backup reads.
+async fn source_of(call: &Call, disk: &Value, state: Option<Value>, is_shallow: bool) -> Result<Source> {
+    let state = match state {
+        None if is_shallow => disk_snapshots::of_disk(call, disk).await?.pop().unwrap_or_default(),
+        state => state.unwrap_or_default(),
+    };
+    let since = state.text("_parent_snapshot").parse().ok().filter(|_| is_shallow);
+    Ok(Source { snapshot: state["snapshot"].id().parse().ok(), since })
+}
+
+/// The size of the data, and its etag.
+async fn measure(call: &Call, disk: &Value, source: Source, is_cow: bool) -> Result<(u64, String)> {
+    let path = |resource| format!("disks/{}/{resource}?{}", disk.id(), source.query(false));
+    let measured = match is_cow {
+        true => call.read(&path("qcow2-info")).await.map(|it: Qcow2Info| (it.bytes, it.etag)),
+        false => call
+            .read(&path("extents"))
+            .await
+            .map(|DiskExtents { etag, extents }| (extents.last().map_or(0, |last| last.start + last.length), etag)),
+    };
+    measured.map_err(|fault| match fault.status {
+        409 if source.snapshot.is_none() && disk["status"] == "ok" => {
+            Fault::conflict("the disk is in use; stop its VM, or download it from a backup or a snapshot")
+        }
+        _ => fault,
+    })
+}
+
 async fn add(call: Call) -> Result<String> {
     let input = &call.input;
-    input.accept_hints(&["host", "inactivity_timeout", "timeout_policy"]);
+    input.accept_hints(&["host"]);
     let is_upload = input.choice("direction", &[("upload", true), ("download", false)])?.unwrap_or(true);
     let (is_cow, backup) = (input.choice("format", disks::FORMATS)?, input.uuid("backup/id")?);
     if backup.is_some() {
         input.take("backup");
     }
-    let disk = call.referenced(if input.has("disk") { "disk" } else { "image" }, "disks").await?;
+    let policy = input.choice("timeout_policy", &["legacy", "pause", "cancel"].map(|name| (name, name)))?;
+    let (inactivity_timeout_s, is_shallow) = (input.number("inactivity_timeout")?, input.is_set("shallow")?);
+    let (disk, state) = read_subject(&call).await?;
     call.finish_input()?;
-    let disk = disk.ok_or_else(|| input.missing("disk"))?;
-    // Without a format, oVirt transfers the file of the top volume as it is.
-    if is_cow.unwrap_or(backup.is_none() && disk["format"] == "cow") {
-        return Err(input.invalid("format", "must be `raw`, which transfers the content as the guest sees it"));
-    }
-    let (path, mut bytes) = (format!("disks/{}", disk.id()), disk["_bytes"].as_u64().unwrap_or(0));
-    let source = match backup {
-        Some(_) if is_upload => return Err(input.invalid("direction", "must be `download` for a backup")),
-        Some(backup) => backups::source(&call, &backup.to_string(), &disk).await?,
-        None => Source::default(),
+    let options = Options {
+        // Without a format, oVirt transfers the file of the volume as it is.
+        is_cow: is_cow.unwrap_or(backup.is_none() && state.as_ref().unwrap_or(&disk)["format"] == "cow"),
+        is_shallow: is_shallow && !is_upload && backup.is_none(),
+        disk_snapshot: state.as_ref().and_then(|it| it.id().parse().ok()),
+        inactivity_timeout_s,
+        timeout_policy: policy.map(str::to_owned),
     };
-    let (direction, job) = if is_upload {
-        let job = call.write("POST", &format!("{path}/overwrites"), json!({})).await?.seq.0;
-        (Direction::Upload { job }, Some(job))
+    if options.is_cow && (options.is_shallow || backup.is_some()) {
+        return Err(input.invalid("format", "must be `raw` for a backup or a shallow transfer"));
+    }
+    if is_upload && (backup.is_some() || state.as_ref().is_some_and(|it| !it["snapshot"].is_null())) {
+        return Err(input.invalid("direction", "must be `download` for a backup or a snapshot"));
+    }
+    let (direction, bytes, job) = if is_upload {
+        let body = json!({"format": options.is_cow.then_some("qcow2")});
+        let job = call.write("POST", &format!("disks/{}/overwrites", disk.id()), body).await?.seq.0;
+        let bytes = disk["_bytes"].as_u64().unwrap_or(0);
+        let bytes = if options.is_cow { statemachine::storage::qcow2_file_limit(bytes) } else { bytes };
+        (Direction::Upload { job }, bytes, Some(job))
     } else {
-        let extents = call.read(&format!("{path}/extents?{}", source.query(false))).await;
-        let DiskExtents { etag, extents } = extents.map_err(|fault| match fault.status {
-            409 if backup.is_none() && disk["status"] == "ok" => {
-                Fault::conflict("the disk is in use; stop its VM, or download it from a backup")
-            }
-            _ => fault,
-        })?;
-        bytes = extents.last().map_or(0, |last| last.start + last.length);
-        (Direction::Download { source, etag }, None)
+        let source = match backup {
+            Some(backup) => backups::source(&call, &backup.to_string(), &disk).await?,
+            None => source_of(&call, &disk, state, options.is_shallow).await?,
+        };
+        let (bytes, etag) = measure(&call, &disk, source, options.is_cow).await?;
+        (Direction::Download { source, etag }, bytes, None)
     };
     let (id, disk) = (call.backend.new_id().to_string(), disk.id().parse().unwrap_or_default());
-    let transfer = Transfer { disk, bytes, direction, backup, request: Request::Transfer, changed_s: 0 };
+    let transfer = Transfer { disk, bytes, direction, backup, request: Request::Transfer, changed_s: 0, options };
     let mut limit = SHORT_WAIT;
     while transfer.phase(&call).await? == "initializing" && call.wait(&mut limit).await {}
     if let Some(job) = job {

@@ -1,9 +1,9 @@
-//! Users and groups.
+//! Users, groups, and their directories, which oVirt calls domains.
 
 use std::collections::BTreeSet;
 
 use hostd_api::role::RoleAssignment;
-use hostd_api::users::UserView;
+use hostd_api::users::{DirectoryView, UserView};
 use serde_json::{Value, json};
 use statemachine::state::Account;
 
@@ -11,7 +11,7 @@ use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
 use crate::search::Field::Text;
 use crate::site::{encoded, id_of};
-use crate::wire::Tree;
+use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
 /// Declares a group, which otherwise exists only while it has a member or a role. The value is oVirt's spelling.
@@ -19,10 +19,38 @@ const GROUP_PREFIX: &str = "ovirt/group/";
 
 pub(super) fn collections() -> Vec<Collection> {
     let users = Collection::new("users", "user", users)
-        .searched_by(&[("usrname", Text("_names")), ("directory", Text("domain/name"))])
+        .searched_by(&[
+            ("usrname", Text("_names")),
+            ("login", Text("principal")),
+            ("directory", Text("domain/name")),
+            ("lastname", Text("last_name")),
+            ("department", Text("department")),
+        ])
         .on_add(add_user)
-        .on_remove(|call: Call| async move { call.delete(&format!("users/{}", encoded(call.item.key()))).await });
-    vec![users, Collection::new("groups", "group", groups).on_add(add_group).on_remove(remove_group)]
+        .on_update(|call: Call| async move {
+            call.patch(&user_path(call.item.key()), json!({"full_name": call.input.text("last_name")?})).await
+        })
+        .on_remove(|call: Call| async move { call.delete(&user_path(call.item.key())).await });
+    let groups = Collection::new("groups", "group", groups).searched_by(&[("directory", Text("domain/name"))]);
+    let of_user = |call: Call| async move {
+        call.all_where("groups", |it| call.parent["_groups"].elements().contains(&it["_key"])).await
+    };
+    let mut all = vec![
+        users,
+        groups.on_add(add_group).on_remove(remove_group),
+        Collection::new("users/*/groups", "group", of_user),
+        Collection::new("domains", "domain", domains),
+    ];
+    all.extend([("users", "user"), ("groups", "group")].map(|(kind, singular)| {
+        let list =
+            move |call: Call| async move { call.all_where(kind, |it| it["domain"].id() == call.parent.id()).await };
+        Collection::new(&format!("domains/*/{kind}"), singular, list).searched_by(&[("usrname", Text("_names"))])
+    }));
+    all
+}
+
+fn user_path(account: &str) -> String {
+    format!("users/{}", encoded(account))
 }
 
 /// The user and the directory in one of oVirt's user names, such as `admin@internal`.
@@ -49,9 +77,24 @@ fn parts(account: &str) -> (&str, &str) {
     (name, if directory == Account::LOCAL { "internal" } else { directory })
 }
 
+/// The names by which clients search for a user. The first is oVirt's `user_name`.
+pub(super) fn spellings(account: &str) -> [String; 3] {
+    let (name, directory) = parts(account);
+    [format!("{name}@{directory}-authz"), format!("{name}@{directory}"), account.to_owned()]
+}
+
+fn domain(directory: &str) -> Value {
+    let name = format!("{directory}-authz");
+    reference("domains", id_of(&name)).merged(json!({"name": name}))
+}
+
+async fn domains(call: Call) -> Result<Vec<Value>> {
+    let directories = call.read_list::<DirectoryView>("directories").await?;
+    Ok(["internal"].into_iter().chain(directories.iter().map(|it| it.name.as_str())).map(domain).collect())
+}
+
 fn principal(account: &str) -> Value {
-    let domain = format!("{}-authz", parts(account).1);
-    json!({"_key": account, "namespace": "*", "domain": {"id": id_of(&domain), "name": domain}})
+    json!({"_key": account, "namespace": "*", "domain": domain(parts(account).1)})
 }
 
 /// A user of a directory can have roles before the first sign-in.
@@ -61,11 +104,10 @@ async fn users(call: Call) -> Result<Vec<Value>> {
         roles.iter().filter_map(|it| Some((it.user.as_deref()?, None))).collect();
     all.extend(known.iter().map(|user| (user.name.as_str(), Some(user))));
     let users = all.into_iter().map(|(account, user)| {
-        let (name, directory) = parts(account);
-        let user_name = format!("{name}@{directory}-authz");
+        let (name, names) = (parts(account).0, spellings(account));
         principal(account).merged(json!({
-            "id": user_id(account), "name": name, "principal": name, "user_name": user_name,
-            "last_name": user.map(|it| &it.full_name), "_names": [user_name, format!("{name}@{directory}"), account],
+            "id": user_id(account), "name": name, "principal": name, "user_name": names[0],
+            "last_name": user.map(|it| &it.full_name), "_names": names, "_groups": user.map(|it| &it.groups),
             "_status": if user.is_some_and(|it| it.disabled) { "disabled" } else { "enabled" },
         }))
     });
@@ -73,9 +115,13 @@ async fn users(call: Call) -> Result<Vec<Value>> {
 }
 
 /// Consumes the name at `path` and the domain. Returns `NAME@DIRECTORY`.
-fn read_account(call: &Call, path: &str) -> Result<String> {
-    call.input.accept_hints(&["namespace", "principal", "domain_entry_id"]);
-    let (name, domain) = (call.input.required(path)?, call.input.word("domain/name")?);
+async fn read_account(call: &Call, path: &str) -> Result<String> {
+    // The id of another engine's domain means nothing here, so the name wins.
+    let (name, domain) = match (call.input.required(path)?, call.input.word("domain/name")?) {
+        (name, None) => (name, call.referenced("domain", "domains").await?.and_then(|it| it["name"].scalar())),
+        named => named,
+    };
+    call.input.take("domain");
     let suffix = domain.map(|domain| format!("@{domain}")).filter(|suffix| !name.ends_with(suffix));
     let qualified = name + &suffix.unwrap_or_default();
     let (name, directory) = split_user_name(&qualified);
@@ -84,8 +130,8 @@ fn read_account(call: &Call, path: &str) -> Result<String> {
 
 async fn add_user(call: Call) -> Result<String> {
     let account =
-        Account::user(&read_account(&call, "user_name")?).map_err(|why| call.input.invalid("user_name", &why))?;
-    call.post(&format!("users/{}", encoded(account.as_str())), json!({})).await?;
+        Account::user(&read_account(&call, "user_name").await?).map_err(|why| call.input.invalid("user_name", &why))?;
+    call.post(&user_path(account.as_str()), json!({"full_name": call.input.word("last_name")?})).await?;
     Ok(user_id(account.as_str()))
 }
 
@@ -103,7 +149,7 @@ async fn groups(call: Call) -> Result<Vec<Value>> {
 }
 
 async fn add_group(call: Call) -> Result<String> {
-    let typed = read_account(&call, "name")?;
+    let typed = read_account(&call, "name").await?;
     let account = Account::group(&typed).map_err(|why| call.input.invalid("name", &why))?;
     call.annotate_site(json!({format!("{GROUP_PREFIX}{account}"): parts(&typed).0})).await?;
     Ok(group_id(account.as_str()))

@@ -9,6 +9,8 @@ mod write;
 use serde_json::{Value, json};
 
 pub(crate) use self::read::parse;
+pub use self::read::parse_response;
+pub(crate) use self::write::escape;
 use crate::ROOT;
 
 const TIME: &str = "_time";
@@ -44,7 +46,8 @@ pub(crate) fn reference(collection: &str, id: impl ToString) -> Value {
     json!({"href": format!("{ROOT}/{collection}/{id}"), "id": id})
 }
 
-pub(crate) trait Tree {
+/// Access to the elements of an object.
+pub trait Tree {
     /// The member at a path such as `cpu/topology`, or `null`.
     fn at(&self, path: &str) -> &Value;
     fn set(&mut self, path: &str, value: impl Into<Value>);

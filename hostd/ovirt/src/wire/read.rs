@@ -28,6 +28,22 @@ pub(crate) fn parse(body: &[u8], root: &str) -> Result<Value> {
     Ok(tree)
 }
 
+/// The content of the root element of an engine's XML response, which can be much larger than a request.
+pub fn parse_response(body: &[u8]) -> Result<Value> {
+    let invalid = |why: String| Fault::new(502, format!("the response is not valid XML: {}", shortened(&why)));
+    let text = textfile::decode(body).and_then(textfile::Text::whole).map_err(|error| invalid(error.to_string()))?;
+    if text.trim().is_empty() {
+        return Ok(Map::new().into());
+    }
+    let options = roxmltree::ParsingOptions { allow_dtd: false, ..Default::default() };
+    let document = roxmltree::Document::parse_with_options(text.trim(), options);
+    let document = document.map_err(|error| invalid(error.to_string()))?;
+    match element(document.root_element(), 0).map_err(|fault| invalid(fault.detail))? {
+        Value::String(_) => Ok(Map::new().into()),
+        members => Ok(members),
+    }
+}
+
 /// Links are not read, so a reference that has only its `href` would be ignored.
 fn add_ids(tree: &mut Value) {
     let id = tree["href"]

@@ -73,7 +73,7 @@ fn xml(out: &mut String, name: &str, tree: &Value, depth: usize) {
     out.extend(std::iter::repeat_n("  ", depth).chain(["</", name, ">\n"]));
 }
 
-fn escape(out: &mut String, text: &str) {
+pub(crate) fn escape(out: &mut String, text: &str) {
     for character in text.chars() {
         match character {
             '<' => out.push_str("&lt;"),

@@ -1,21 +1,38 @@
 //! Disk attachments. An inactive one is a detached disk whose settings an annotation of the VM remembers.
 
 use serde_json::{Value, json};
-use statemachine::state::{Discard, Disk, DiskBus};
+use statemachine::state::{Annotations, Discard, Disk, DiskBus};
 use statemachine::storage::DISK_PREFIX;
 
-use super::{Vm, boot};
+use super::{Vm, boot, snapshot_disks};
 use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
-use crate::resources::{disks, name_in, snapshots};
+use crate::resources::{backups, disk_profiles, disks, name_in};
 use crate::site::{id_of, if_visible};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
 /// Followed by the disk's id.
 const INACTIVE_PREFIX: &str = "ovirt/inactive_disk/";
+/// Guests without virtio drivers use `ide`, and the machine's SATA controller needs none either.
 const BUSES: &[(&str, DiskBus)] =
-    &[("virtio", DiskBus::Virtio), ("virtio_scsi", DiskBus::Scsi), ("sata", DiskBus::Sata)];
+    &[("virtio", DiskBus::Virtio), ("virtio_scsi", DiskBus::Scsi), ("sata", DiskBus::Sata), ("ide", DiskBus::Sata)];
+
+/// Followed by the id of a SATA disk that was requested as `ide`.
+pub(super) const IDE_PREFIX: &str = "ovirt/ide/";
+
+fn ide_key(device: &str) -> String {
+    format!("{IDE_PREFIX}{device}")
+}
+
+pub(super) fn interface(vm: &Vm, device: &Disk) -> Option<&'static str> {
+    interface_in(&vm.annotations, device)
+}
+
+pub(in crate::resources) fn interface_in(annotations: &Annotations, device: &Disk) -> Option<&'static str> {
+    let is_ide = device.bus == DiskBus::Sata && annotations.contains_key(&ide_key(&device.id));
+    if is_ide { Some("ide") } else { name_in(BUSES, device.bus) }
+}
 
 pub(super) fn collection() -> Collection {
     Collection::new("vms/*/diskattachments", "disk_attachment", list)
@@ -41,7 +58,10 @@ pub(in crate::resources) fn render(owner: &Value, kind: &str, device: &Disk, is_
 async fn list(call: Call) -> Result<Vec<Value>> {
     let vm = Vm::load(&call, call.parent.id()).await?;
     let bootable = boot::bootable_disk(&vm);
-    let mut all: Vec<_> = vm.spec.disks.iter().map(|it| render(&call.parent, "vm", it, Some(it) == bootable)).collect();
+    let render = |device: &Disk, is_bootable| {
+        render(&call.parent, "vm", device, is_bootable).merged(json!({"interface": interface(&vm, device)}))
+    };
+    let mut all: Vec<_> = vm.spec.disks.iter().map(|it| render(it, Some(it) == bootable)).collect();
     for (id, text) in with_prefix(&vm.annotations, INACTIVE_PREFIX).collect::<Vec<_>>() {
         let Ok(mut device) = serde_json::from_str::<Disk>(text) else { continue };
         // The disk confirms the attachment, because the VM's admin could name any disk here.
@@ -50,8 +70,11 @@ async fn list(call: Call) -> Result<Vec<Value>> {
         if is_confirmed && vm.device_of(id).is_none() {
             (device.path, device.backing) = (format!("{DISK_PREFIX}{id}"), Vec::new());
             let is_bootable = vm.annotation(&boot::bootable_key(&device.id)) == Some("true");
-            all.push(render(&call.parent, "vm", &device, is_bootable).merged(json!({"active": false})));
+            all.push(render(&device, is_bootable).merged(json!({"active": false})));
         }
+    }
+    for attachment in &mut all {
+        snapshot_disks::show_original(&call, &vm, attachment).await?;
     }
     Ok(all)
 }
@@ -70,17 +93,23 @@ struct Attachment {
     device: Disk,
     is_active: bool,
     is_bootable: bool,
+    is_ide: bool,
 }
 
 impl Attachment {
     fn of(item: &Value) -> Result<Attachment> {
         let device = crate::site::decode(item["_device"].to_string().as_bytes())?;
-        Ok(Attachment { device, is_active: item["active"] == true, is_bootable: item["bootable"] == true })
+        let (is_active, is_bootable) = (item["active"] == true, item["bootable"] == true);
+        Ok(Attachment { device, is_active, is_bootable, is_ide: item["interface"] == "ide" })
     }
 
     fn read(mut self, call: &Call) -> Result<Attachment> {
         let (input, device) = (&call.input, &mut self.device);
-        device.bus = input.choice("interface", BUSES)?.unwrap_or(device.bus);
+        let is_ide = input.peek("interface").as_str().is_some_and(|name| name.trim().eq_ignore_ascii_case("ide"));
+        if let Some(bus) = input.choice("interface", BUSES)? {
+            device.slot = device.slot.filter(|_| bus == device.bus);
+            (device.bus, self.is_ide) = (bus, is_ide);
+        }
         device.read_only = input.flag("read_only")?.unwrap_or(device.read_only);
         let discard = input.flag("pass_discard")?.map(|passes| if passes { Discard::Unmap } else { Discard::Ignore });
         device.discard = discard.unwrap_or(device.discard);
@@ -91,10 +120,17 @@ impl Attachment {
 
     /// Gives the VM this attachment of the disk `id`.
     async fn write(self, call: &Call, vm: &Vm, id: &str) -> Result {
-        let Attachment { mut device, is_active, is_bootable } = self;
+        let Attachment { mut device, is_active, is_bootable, is_ide } = self;
         let patch = match (vm.spec.disks.iter().find(|it| it.path == device.path), is_active) {
             (None, true) => {
                 device.id = vm.free_device_id(&device.id);
+                device.rate_limit = disk_profiles::rate_limit(call, id).await?.or(device.rate_limit);
+                // The guest names its disks by their slots, but another device may have taken this one.
+                let (spec, disks) = (&vm.spec, vm.spec.disks.iter().map(|it| it.slot));
+                let mut taken =
+                    disks.chain(spec.nics.iter().map(|it| it.slot)).chain(spec.host_devices().map(|it| it.slot));
+                let is_free = taken.all(|slot| slot != device.slot);
+                device.slot = device.slot.filter(|_| is_free && vm.host.is_none());
                 json!({"plug": {"disks": [device]}})
             }
             (Some(current), true) if *current != device => {
@@ -102,16 +138,20 @@ impl Attachment {
                 let disks: Vec<_> = vm.spec.disks.iter().map(|it| if it == current { &device } else { it }).collect();
                 json!({"spec": {"disks": disks}})
             }
-            (Some(current), false) => json!({"unplug": [current.id]}),
+            (Some(current), false) => unplug(vm, current),
             _ => Value::Null,
         };
         if !is_active {
             confirm_inactive(call, vm, id, true).await?;
         }
-        // Another device may have the slot by the time the disk is activated.
-        device.slot = None;
         let record = if is_active { String::new() } else { json!(device).to_string() };
         let mut annotations = json!({format!("{INACTIVE_PREFIX}{id}"): record});
+        annotations[ide_key(&device.id)] = if is_ide { "true" } else { "" }.into();
+        // Otherwise the next disk would become bootable, and still be so after both were activated again.
+        for other in vm.spec.disks.iter().filter(|_| is_bootable && !is_active) {
+            let key = boot::bootable_key(&other.id);
+            annotations[&key] = vm.annotation(&key).unwrap_or("false").into();
+        }
         if let Some(former) = boot::bootable_disk(vm).filter(|_| is_bootable && is_active) {
             annotations[boot::bootable_key(&former.id)] = "false".into();
         }
@@ -119,6 +159,12 @@ impl Attachment {
         vm.change_device(call, &device.id, patch, annotations).await?;
         if is_active { confirm_inactive(call, vm, id, false).await } else { Ok(()) }
     }
+}
+
+/// A VM needs a disk or a drive to boot from, and oVirt's clients assume that every VM has a drive.
+fn unplug(vm: &Vm, device: &Disk) -> Value {
+    let needs_drive = vm.spec.disks.len() == 1 && vm.spec.cdroms.is_empty() && vm.spec.machine.has_firmware();
+    json!({"unplug": [device.id], "spec": (needs_drive && vm.host.is_none()).then(|| json!({"cdroms": [""]}))})
 }
 
 /// Ansible repeats the elements of the disk when it attaches one.
@@ -130,7 +176,8 @@ async fn update_disk(call: &Call, disk: Value) -> Result {
 }
 
 async fn add(call: Call) -> Result<String> {
-    let mut attachment = Attachment { device: Disk::raw("", ""), is_active: true, is_bootable: false }.read(&call)?;
+    let attachment = Attachment { device: Disk::raw("", ""), is_active: true, is_bootable: false, is_ide: false };
+    let (mut attachment, snapshot) = (attachment.read(&call)?, call.input.uuid("disk/snapshot/id")?);
     let existing = match call.input.peek("disk/id").as_str() {
         Some(id) if call.input.has("disk/provisioned_size") => if_visible(call.lookup("disks", id).await)?,
         Some(id) => Some(call.lookup("disks", id).await?),
@@ -138,10 +185,18 @@ async fn add(call: Call) -> Result<String> {
     };
     call.input.accept_hints(&["id"]);
     call.finish_input_except("disk")?;
+    let is_new = existing.is_none() || snapshot.is_some();
     let id = match &existing {
         Some(disk) if call.items().await?.iter().any(|it| it.id() == disk.id()) => {
             return Err(Fault::conflict("the disk is already attached to this VM"));
         }
+        Some(disk) if snapshot.is_some() => {
+            // Clients send the disk as they have read it from the snapshot.
+            call.input.take("disk");
+            let vm = Vm::load(&call, call.parent.id()).await?;
+            snapshot_disks::create(&call, &vm, disk.id(), &snapshot.unwrap_or_default().to_string()).await?
+        }
+        None if snapshot.is_some() => return Err(call.input.invalid("disk/id", "must be a disk of the snapshot")),
         Some(disk) => update_disk(&call, disk.clone()).await.map(|()| disk.id().to_owned())?,
         None => disks::add(call.part("disk", disks::constants())).await?,
     };
@@ -151,19 +206,23 @@ async fn add(call: Call) -> Result<String> {
     {
         call.finish_job(statemachine::Seq(job)).await?;
     }
-    let device = &mut attachment.device;
+    let (device, shown) = (&mut attachment.device, existing.as_ref().map_or(&*id, Tree::id).to_owned());
     // Guests and CSI drivers find an oVirt disk by this serial number.
-    (device.id, device.path, device.serial) = (format!("disk-{id:.8}"), format!("{DISK_PREFIX}{id}"), Some(id.clone()));
+    (device.id, device.path, device.serial) =
+        (format!("disk-{id:.8}"), format!("{DISK_PREFIX}{id}"), Some(shown.clone()));
     match attachment.write(&call, &Vm::load(&call, call.parent.id()).await?, &id).await {
-        Err(fault) if existing.is_none() => Err(call.undo_creation(&format!("disks/{id}"), fault).await),
-        written => written.map(|()| id),
+        Err(fault) if is_new => Err(call.undo_creation(&format!("disks/{id}"), fault).await),
+        written => written.map(|()| shown),
     }
 }
 
 async fn update(call: Call) -> Result {
-    let (id, attachment) = (call.item.id(), Attachment::of(&call.item)?.read(&call)?);
+    let (id, attachment) = (snapshot_disks::stored_id(&call.item), Attachment::of(&call.item)?.read(&call)?);
     call.finish_input_except("disk")?;
-    if call.input.has("disk") {
+    if id != call.item.id() {
+        // The disk of a snapshot cannot change.
+        call.finish_input()?;
+    } else if call.input.has("disk") {
         update_disk(&call, call.lookup("disks", id).await?).await?;
         call.input.take("disk");
     }
@@ -172,40 +231,40 @@ async fn update(call: Call) -> Result {
 
 async fn detach(call: &Call, vm: &Vm, id: &str, device: Option<&Disk>) -> Result {
     let name = device.map_or("", |device| &device.id);
-    let annotations = json!({format!("{INACTIVE_PREFIX}{id}"): "", boot::bootable_key(name): ""});
-    vm.change_device(call, name, json!({"unplug": device.map(|_| [name])}), annotations).await?;
+    let annotations = json!({format!("{INACTIVE_PREFIX}{id}"): "", boot::bootable_key(name): "", ide_key(name): ""});
+    vm.change_device(call, name, device.map_or(Value::Null, |device| unplug(vm, device)), annotations).await?;
     confirm_inactive(call, vm, id, false).await
 }
 
 /// Detaches and deletes a disk.
 pub(in crate::resources) async fn delete_disk(call: &Call, vm: &Vm, id: &str) -> Result {
     // Otherwise the deletion would fail after the disk is detached.
-    let disk = call.lookup("disks", id).await?;
-    if snapshots::views(call, &vm.id.to_string()).await?.iter().flat_map(|it| &it.disks).any(|it| disk["_name"] == *it)
-    {
-        return Err(Fault::conflict(format!(
-            "snapshots or backup checkpoints include the disk; see `quorate snapshot list {}`",
-            vm.name
-        )));
-    }
-    if disk["_vms"].elements().iter().any(|name| *name != vm.name) {
+    if call.lookup("disks", id).await?["_vms"].elements().iter().any(|name| *name != vm.name) {
         return Err(Fault::conflict("another VM has the disk too; detach it there first"));
     }
+    backups::require_finalized(call, &vm.id.to_string()).await?;
     if let Err(denied @ Fault { status: 403, .. }) =
         call.write("DELETE", &format!("disks/{id}"), json!({"dry_run": true})).await
     {
         return Err(denied);
     }
+    let attachments = Call::new(call, "vms/*/diskattachments", json!({"id": vm.id}).into());
+    let before = attachments?.items().await?.into_iter().find(|it| snapshot_disks::stored_id(it) == id);
     detach(call, vm, id, vm.device_of(id)).await?;
-    call.delete(&format!("disks/{id}")).await
+    let Err(fault) = disks::delete_detached(call, id).await else { return Ok(()) };
+    if let Some(before) = before {
+        Attachment::of(&before)?.write(call, &Vm::load(call, &vm.id.to_string()).await?, id).await?;
+    }
+    Err(fault)
 }
 
 async fn remove(call: Call) -> Result {
-    let (vm, id) = (Vm::load(&call, call.parent.id()).await?, call.item.id());
+    let (vm, id) = (Vm::load(&call, call.parent.id()).await?, snapshot_disks::stored_id(&call.item));
     let device = vm.spec.disks.iter().find(|it| it.path == call.item.text("_device/path"));
-    if call.input.flag("?detach_only")? == Some(false) {
+    if call.input.flag("?detach_only")? == Some(false) && id == call.item.id() {
         device.map_or(Ok(()), |_| vm.require_stopped("an active disk"))?;
         return delete_disk(&call, &vm, id).await;
     }
-    detach(&call, &vm, id, device).await
+    detach(&call, &vm, id, device).await?;
+    snapshot_disks::delete_after_detach(&call, &vm, id).await
 }

@@ -1,7 +1,7 @@
 //! The boot order. oVirt orders kinds of devices and marks one disk as bootable, whereas Quorate orders devices.
 
 use serde_json::json;
-use statemachine::state::Disk;
+use statemachine::state::{Annotations, Disk};
 
 use super::Vm;
 use crate::Result;
@@ -12,14 +12,24 @@ use crate::input::Input;
 pub(super) const KINDS: &str = "ovirt/boot";
 const ALL: [&str; 3] = ["hd", "cdrom", "network"];
 
-/// The annotation with `true` or `false`.
-pub(super) fn bootable_key(device: &str) -> String {
-    format!("ovirt/bootable/{device}")
+/// Followed by a disk's id in the VM. The value is `true` or `false`.
+pub(super) const BOOTABLE_PREFIX: &str = "ovirt/bootable/";
+
+pub(in crate::resources) fn bootable_key(device: &str) -> String {
+    format!("{BOOTABLE_PREFIX}{device}")
 }
 
-pub(super) fn bootable_disk(vm: &Vm) -> Option<&Disk> {
-    let (disks, flag) = (&vm.spec.disks, |disk: &Disk| vm.annotation(&bootable_key(&disk.id)));
-    let first = vm.spec.boot_order.iter().find_map(|id| disks.iter().find(|disk| disk.id == *id)).or(disks.first());
+pub(in crate::resources) fn bootable_disk(vm: &Vm) -> Option<&Disk> {
+    bootable_among(&vm.spec.disks, &vm.spec.boot_order, &vm.annotations)
+}
+
+pub(in crate::resources) fn bootable_among<'a>(
+    disks: &'a [Disk],
+    order: &[String],
+    annotations: &Annotations,
+) -> Option<&'a Disk> {
+    let flag = |disk: &Disk| annotations.get(&bootable_key(&disk.id)).map(String::as_str);
+    let first = order.iter().find_map(|id| disks.iter().find(|disk| disk.id == *id)).or(disks.first());
     disks.iter().find(|disk| flag(disk) == Some("true")).or(first.filter(|disk| flag(disk).is_none()))
 }
 

@@ -2,15 +2,56 @@
 
 use hostd_api::Problem;
 use serde_json::{Value, json};
+use statemachine::state::{Annotations, Disk, Nic};
 use statemachine::storage::{DISK_PREFIX, StoredDisk};
 
-use super::settings::{self, OS_TYPE, Settings, TEMPLATE, TYPE};
-use super::{DEFAULT_MEMORY_MIB, Vm};
+use super::settings::{self, Settings, TEMPLATE};
+use super::{DEFAULT_MEMORY_MIB, Vm, boot, copies, placement};
 use crate::call::Call;
-use crate::resources::{ZERO_ID, disks, quotas, snapshots};
+use crate::resources::{ZERO_ID, disks, quotas, snapshots, templates};
 use crate::site::{encoded, if_visible};
+use crate::stored::Requested;
 use crate::wire::Tree;
 use crate::{Fault, Result};
+
+/// What a new VM takes from its template or original, besides the definition that Quorate copies.
+#[derive(Default)]
+struct Source {
+    annotations: Annotations,
+    disks: Vec<Disk>,
+    /// The NICs that replace those of the definition.
+    nics: Option<Vec<Nic>>,
+}
+
+impl Source {
+    async fn of_vm(call: &Call, id: &str) -> Result<Source> {
+        let vm = Vm::load(call, id).await?;
+        let mut annotations = copies::inheritable(&vm);
+        annotations.extend(vm.annotation(TEMPLATE).map(|id| (TEMPLATE.to_owned(), id.to_owned())));
+        Ok(Source { annotations, disks: vm.spec.disks.clone(), nics: None })
+    }
+
+    async fn of_template(call: &Call, id: &str) -> Result<Source> {
+        let (annotations, disks) = (templates::inherited(call, id).await?, templates::devices(call, id).await?.disks);
+        Ok(Source { annotations, disks, nics: templates::changed_nics(call, id).await? })
+    }
+
+    async fn apply(self, call: &Call, id: &str) -> Result {
+        super::annotate(call, id, json!(self.annotations)).await?;
+        if self.nics.is_none() && self.disks.is_empty() {
+            return Ok(());
+        }
+        let vm = Vm::load(call, id).await?;
+        if let Some(nics) = self.nics.filter(|nics| *nics != vm.spec.nics) {
+            let is_gone =
+                |id: &String| vm.spec.nics.iter().any(|it| it.id == *id) && nics.iter().all(|it| it.id != *id);
+            let order: Vec<_> = vm.spec.boot_order.iter().filter(|id| !is_gone(id)).collect();
+            call.patch(&vm.path(), json!({"spec": {"nics": nics, "boot_order": order}})).await?;
+            boot::follow_devices(call, &vm).await?;
+        }
+        copies::name_disks(call, &self.disks, &vm.spec.disks).await
+    }
+}
 
 /// Consumes the `disk_attachments` that specify where the copies of a template's or VM's disks go.
 pub(in crate::resources) async fn read_target_domain(call: &Call) -> Result<Option<String>> {
@@ -37,59 +78,82 @@ async fn vm_of_snapshot(call: &Call, snapshot: &str) -> Result<Value> {
 }
 
 pub(super) async fn add(call: Call) -> Result<String> {
+    if super::ovf::is_requested(&call) {
+        return super::ovf::add(call).await;
+    }
     let input = &call.input;
     let body = json!({"name": input.required("name")?, "id": input.uuid("id")?});
     super::require_distinct_name(&call, body.text("name"), "").await?;
-    let (mut settings, full) = (Settings::read(&call).await?, input.is_set("?clone")?);
+    let full = input.is_set("?clone")?;
     let cluster = call.required_reference("cluster", "clusters").await?;
-    input.drop_unchanged(&json!({"quota": {"id": quotas::id_of_cluster(cluster.id())}}));
-    let template = call.referenced("template", "templates").await?.filter(|it| it.id() != ZERO_ID);
-    let source = match input.each("snapshots/snapshot").first().map(|path| input.take(path)) {
+    let quota = quotas::read(&call, "quota").await?;
+    let template = call.referenced("template", "templates").await?;
+    let template = template.as_ref().map_or(ZERO_ID, Tree::id);
+    let (from, source, mut defaults) = match input.each("snapshots/snapshot").first().map(|path| input.take(path)) {
         Some(snapshot) => {
             let vm = vm_of_snapshot(&call, snapshot.id()).await?;
-            Some((json!({"snapshot": {"vm": vm.id(), "snapshot": snapshot.id()}}), vm))
+            let from = json!({"snapshot": {"vm": vm.id(), "snapshot": snapshot.id()}});
+            (Some(from), Source::of_vm(&call, vm.id()).await?, json!({}))
         }
-        None => template.map(|template| (json!({"template": template.id()}), template)),
+        None => {
+            let from = (template != ZERO_ID).then(|| json!({"template": template}));
+            (from, Source::of_template(&call, template).await?, templates::settings(&call, "template", template).await?)
+        }
     };
-    let (id, job) = match source {
-        Some((from, source)) => {
-            inherit(&mut settings, &source);
-            settings.annotations[TEMPLATE] = from["template"].clone();
-            let (storage, spec) = (read_target_domain(&call).await?, json!({"memory_mib": settings.memory_mib()}));
+    if from.is_none() && defaults.at("bios/type").is_null() {
+        defaults.set("bios/type", cluster["bios_type"].clone());
+    }
+    if input.peek("bios/type") == "cluster_default" {
+        input.take("bios/type");
+    }
+    let settings = Settings::read_over(&call, defaults).await?;
+    let (id, job) = match from {
+        Some(from) => {
+            let (storage, spec) = (read_target_domain(&call).await?, settings.size_of_copy(&source.annotations));
             let body = body.merged(json!({"from": from, "full": full, "storage": storage, "spec": spec}));
-            let written = call.write("POST", &format!("clusters/{}/clones", encoded(cluster.key())), body).await?;
+            let project = quotas::parameter(&call, quota.as_ref()).await?;
+            let path = format!("clusters/{}/clones{project}", encoded(cluster.key()));
+            let written = call.write("POST", &path, body).await?;
             (written.id.unwrap_or_default(), Some(written.seq))
         }
-        None => (define(&call, body, &cluster, &settings).await?, None),
-    };
-    configure(&call, &id, settings, job).await.map(|()| id)
-}
-
-fn inherit(settings: &mut Settings, source: &Value) {
-    for (key, path) in [(OS_TYPE, "os/type"), (TYPE, "type")] {
-        if settings.annotations[key].is_null() {
-            settings.annotations[key] = source.at(path).clone();
+        None => {
+            (define(&call, body, &cluster, &settings, &quotas::parameter(&call, quota.as_ref()).await?).await?, None)
         }
-    }
+    };
+    configure(&call, &id, source, settings, job).await.map(|()| id)
 }
 
 /// Applies the settings to the new VM, whose disks `job` copies. A VM whose settings are rejected is deleted again.
-async fn configure(call: &Call, id: &str, settings: Settings, job: Option<statemachine::Seq>) -> Result {
+async fn configure(
+    call: &Call,
+    id: &str,
+    source: Source,
+    settings: Settings,
+    job: Option<statemachine::Seq>,
+) -> Result {
     let mut running = None;
     if let Some(job) = job {
         running = (!call.wait_for_job(job, crate::call::SHORT_WAIT).await?).then_some(job);
     }
-    let Err(fault) = settings.apply(call, &Vm::load(call, id).await?, None).await else { return Ok(()) };
+    let configured = async {
+        source.apply(call, id).await?;
+        settings.apply(call, &Vm::load(call, id).await?, None).await
+    };
+    let Err(fault) = configured.await else { return Ok(()) };
     if let Some(job) = running {
         // Only a site admin may cancel it. A job that is canceled or fails takes its VM along.
         if_visible(call.post(&format!("jobs/{job}/cancel"), json!({})).await)?;
         let _ = call.finish_job(job).await;
     }
+    if let Ok(vm) = Vm::load(call, id).await {
+        // The first fault is the one to report.
+        let _ = placement::release(call, &vm).await;
+    }
     Err(call.undo_creation(&format!("vms/{id}"), fault).await)
 }
 
 /// Like oVirt's, the VM starts without disks and with an empty CD-ROM drive.
-async fn define(call: &Call, body: Value, cluster: &Value, settings: &Settings) -> Result<String> {
+async fn define(call: &Call, body: Value, cluster: &Value, settings: &Settings, project: &str) -> Result<String> {
     let is_uefi = settings.is_uefi.unwrap_or(false);
     let machine = settings::machine(is_uefi, site_has_version_3(call, body.text("name"), cluster).await?);
     let variables = if is_uefi { Some(create_variables(call, body.text("name"), cluster).await?) } else { None };
@@ -99,7 +163,8 @@ async fn define(call: &Call, body: Value, cluster: &Value, settings: &Settings) 
         "uefi_variables": variables.as_ref().map(|id| format!("{DISK_PREFIX}{id}")),
     });
     match (
-        call.write("POST", "vms", body.merged(json!({"cluster": cluster["_number"], "spec": spec}))).await,
+        call.write("POST", &format!("vms{project}"), body.merged(json!({"cluster": cluster["_number"], "spec": spec})))
+            .await,
         variables,
     ) {
         (Err(fault), Some(id)) => Err(call.undo_creation(&format!("disks/{id}"), fault).await),
@@ -130,12 +195,15 @@ async fn create_variables(call: &Call, vm: &str, cluster: &Value) -> Result<Stri
 pub(super) async fn clone(mut call: Call) -> Result {
     call.expected = json!({"discard_snapshots": true}).into();
     let storage = call.referenced("storage_domain", "storagedomains").await?;
-    let (name, mut settings) = (call.input.required("vm/name")?, Settings::read(&call.part("vm", json!({}))).await?);
+    let requested = Requested::read(&call.input.part("vm"), "vm")?;
+    let (name, settings) = (call.input.required("vm/name")?, Settings::read(&call.part("vm", json!({}))).await?);
     super::require_distinct_name(&call, &name, "").await?;
-    inherit(&mut settings, &call.item);
+    let source = Source::of_vm(&call, call.item.id()).await?;
     let body = json!({"name": name, "from": {"vm": call.item.id()}, "storage": storage.as_ref().map(Tree::id)});
     let written = call.write("POST", "clones", body).await?;
-    configure(&call, &written.id.unwrap_or_default(), settings, Some(written.seq)).await
+    let id = written.id.unwrap_or_default();
+    configure(&call, &id, source, settings, Some(written.seq)).await?;
+    requested.write(&call.with_item(call.find_item(&id).await?), false).await.map(drop)
 }
 
 /// As in oVirt, the VM's disks are deleted with it, unless `detach_only` is set.
@@ -145,9 +213,13 @@ pub(super) async fn remove(call: Call) -> Result {
     if keeps_disks {
         call.write("DELETE", &vm.path(), json!({"dry_run": true})).await?;
         call.patch(&vm.path(), json!({"spec": {"disks": []}})).await?;
-        return call.delete(&vm.path()).await;
     }
     call.delete(&vm.path()).await?;
+    placement::release(&call, &vm).await?;
+    super::snapshot_disks::delete_after_vm(&call, &vm).await?;
+    if keeps_disks {
+        return Ok(());
+    }
     for disk in vm.own_disks().collect::<Vec<_>>() {
         // Quorate has deleted those that were created with the VM.
         if if_visible(call.lookup("disks", disk).await)?.is_some() {

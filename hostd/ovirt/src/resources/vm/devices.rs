@@ -1,4 +1,4 @@
-//! The CD-ROM drive, the watchdog, the NUMA nodes and the interfaces that the guest reports.
+//! The CD-ROM drive, the watchdog and the interfaces that the guest reports.
 
 use serde_json::{Value, json};
 use statemachine::state::OnWatchdog;
@@ -16,8 +16,11 @@ const WATCHDOG_ACTIONS: &[(&str, OnWatchdog)] = &[
     ("reset", OnWatchdog::Reset),
     ("poweroff", OnWatchdog::PowerOff),
     ("pause", OnWatchdog::Pause),
+    ("dump", OnWatchdog::InjectNmi),
     ("none", OnWatchdog::None),
 ];
+/// Every machine has the device. This hides it while it has no action.
+pub(super) const WATCHDOG_REMOVED: &str = "ovirt/watchdog_removed";
 
 pub(super) fn collections() -> Vec<Collection> {
     let insert = |call| async { change_medium(call).await.map(|()| ZERO_ID.to_owned()) };
@@ -28,8 +31,10 @@ pub(super) fn collections() -> Vec<Collection> {
     };
     vec![
         Collection::new("vms/*/cdroms", "cdrom", cdroms).always_read(&["file"]).on_add(insert).on_update(change_medium),
-        Collection::new("vms/*/watchdogs", "watchdog", watchdogs).on_update(change_watchdog),
-        Collection::new("vms/*/numanodes", "vm_numa_node", numa_nodes),
+        Collection::new("vms/*/watchdogs", "watchdog", watchdogs)
+            .on_add(add_watchdog)
+            .on_update(change_watchdog)
+            .on_remove(|call: Call| async move { set_watchdog(&call, Some(OnWatchdog::None), "true").await }),
         Collection::new("vms/*/reporteddevices", "reported_device", of_vm),
         Collection::new("vms/*/nics/*/reporteddevices", "reported_device", of_nic),
     ]
@@ -62,24 +67,30 @@ async fn change_medium(call: Call) -> Result {
 }
 
 async fn watchdogs(call: Call) -> Result<Vec<Value>> {
-    let action = name_in(WATCHDOG_ACTIONS, Vm::load(&call, call.parent.id()).await?.spec.on_watchdog);
-    Ok(vec![json!({"id": ZERO_ID, "model": "i6300esb", "action": action.unwrap_or("dump")})])
+    let vm = Vm::load(&call, call.parent.id()).await?;
+    let is_removed = vm.spec.on_watchdog == OnWatchdog::None && vm.annotation(WATCHDOG_REMOVED).is_some();
+    let action = name_in(WATCHDOG_ACTIONS, vm.spec.on_watchdog);
+    let watchdog = json!({"id": ZERO_ID, "model": "i6300esb", "action": action, "vm": reference("vms", vm.id)});
+    Ok((!is_removed).then_some(watchdog).into_iter().collect())
+}
+
+async fn set_watchdog(call: &Call, action: Option<OnWatchdog>, is_removed: &str) -> Result {
+    call.patch(&format!("vms/{}", call.parent.id()), json!({"spec": {"on_watchdog": action}})).await?;
+    super::annotate(call, call.parent.id(), json!({WATCHDOG_REMOVED: is_removed})).await
 }
 
 async fn change_watchdog(call: Call) -> Result {
-    let action = call.input.choice("action", WATCHDOG_ACTIONS)?;
-    call.patch(&format!("vms/{}", call.parent.id()), json!({"spec": {"on_watchdog": action}})).await
+    call.input.choice("model", &[("i6300esb", ())])?;
+    set_watchdog(&call, call.input.choice("action", WATCHDOG_ACTIONS)?, "").await
 }
 
-async fn numa_nodes(call: Call) -> Result<Vec<Value>> {
-    let vm = Vm::load(&call, call.parent.id()).await?;
-    let nodes = (0..vm.spec.numa_nodes).map(|index| {
-        let (vcpus, memory) = (vm.spec.vcpus / vm.spec.numa_nodes, vm.spec.memory_mib / u64::from(vm.spec.numa_nodes));
-        let cores: Vec<_> = (0..vcpus).map(|core| json!({"index": index * vcpus + core})).collect();
-        let id = id_of(format!("vm/{}/numa/{index}", vm.id));
-        json!({"id": id, "index": index, "memory": memory, "cpu": {"cores": {"core": cores}}})
-    });
-    Ok(nodes.collect())
+/// A new VM of oVirt has none, so clients add one without looking.
+async fn add_watchdog(call: Call) -> Result<String> {
+    call.input.uuid("id")?;
+    if !call.input.has("action") {
+        return Err(call.input.missing("action"));
+    }
+    change_watchdog(call).await.map(|()| ZERO_ID.to_owned())
 }
 
 async fn reported(call: &Call, vm: &str) -> Result<Vec<Value>> {

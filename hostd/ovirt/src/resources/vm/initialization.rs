@@ -1,117 +1,174 @@
-//! The element `initialization`, as cloud-init settings or a Windows unattend file.
+//! The element `initialization`, as cloud-init settings, an Ignition config, or sysprep settings and an unattend file.
 
-use std::net::IpAddr;
-
-use ipnet::IpNet;
 use serde_json::{Value, json};
-use statemachine::state::{FirstBoot, Interface};
+use statemachine::state::{FirstBoot, GuestSecret, Interface, OsKind, Sysprep, VmSpec};
 
+use super::settings::OS_TYPE;
 use super::user_data::UserData;
-use super::{Vm, nics};
+use super::{Vm, nic_configurations};
+use crate::Result;
 use crate::call::Call;
 use crate::input::Input;
-use crate::{Fault, Result};
+use crate::wire::Tree;
 
 /// The annotation with the interfaces that wait for their NICs. Terraform sends them with the new VM.
 pub(super) const DEFERRED: &str = "ovirt/deferred_interfaces";
+/// The prefix of the annotations with the [`WINDOWS_ELEMENTS`] of other guests, for which oVirt also only stores them.
+pub(super) const UNUSED: &str = "ovirt/unused_sysprep/";
+/// The elements that only sysprep uses, with their names in [`Sysprep`].
+const WINDOWS_ELEMENTS: [(&str, &str); 7] = [
+    ("domain", "domain"),
+    ("org_name", "organization"),
+    ("active_directory_ou", "organizational_unit"),
+    ("input_locale", "input_locale"),
+    ("system_locale", "system_locale"),
+    ("ui_language", "ui_language"),
+    ("user_locale", "user_locale"),
+];
+
+/// The program in the guest that reads the settings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Provisioner {
+    CloudInit,
+    Ignition,
+    Sysprep,
+}
 
 /// A change of a VM's settings. As in ovirt-engine's `InitializationMapper`, an absent element (`None`) keeps its value,
 /// and an empty one clears it.
 #[derive(Default)]
 pub(super) struct Initialization {
-    /// The element has no children, which clears all cloud-init settings.
+    /// The element has no children, which clears all settings.
     pub(super) is_reset: bool,
     /// With the guest's names.
     pub(super) interfaces: Option<Vec<Interface>>,
+    /// Chosen by the action `start`.
+    pub(super) provisioner: Option<Provisioner>,
+    /// `os/type` of the same request.
+    os_type: Option<String>,
     host_name: Option<String>,
     dns: Option<Vec<String>>,
+    dns_search: Option<Vec<String>>,
     user_name: Option<String>,
     ssh_keys: Option<Vec<String>>,
     timezone: Option<String>,
     regenerates_keys: Option<bool>,
     script: Option<String>,
-    unattend: Option<String>,
+    /// By the names in [`Sysprep`].
+    windows: Vec<(&'static str, String)>,
+    /// In the order of [`VmSpec::SECRET_FIELDS`].
+    secrets: [Option<String>; 3],
 }
 
-pub(super) fn render(settings: &FirstBoot) -> Value {
-    let (data, present) = (UserData::of(settings), |text: String| (!text.is_empty()).then_some(text));
+fn uses_sysprep(spec: &VmSpec) -> bool {
+    spec.sysprep.is_set() || (spec.first_boot.is_none() && !spec.unattend.is_empty())
+}
+
+/// The interfaces with the guest's names.
+fn shown_interfaces(vm: &Vm) -> Vec<Interface> {
+    let stored = || vm.spec.first_boot.iter().flat_map(|it| it.interfaces.clone()).collect();
+    let deferred = Initialization::deferred(vm).and_then(|it| it.interfaces);
+    deferred.unwrap_or_else(|| nic_configurations::with_guest_names(vm, stored()))
+}
+
+/// `null` for a VM without any settings.
+pub(super) fn render(vm: &Vm) -> Value {
+    let (spec, settings) = (&*vm.spec, vm.spec.first_boot.clone().unwrap_or_default());
+    let (mut data, mut host_name) = (UserData::of(&settings), settings.host_name);
+    let (sysprep, is_sysprep) = (json!(spec.sysprep), uses_sysprep(spec));
+    if is_sysprep {
+        host_name.clone_from(&spec.sysprep.computer_name);
+        (data.user_name, data.timezone) = (spec.sysprep.user.clone(), spec.sysprep.time_zone.clone());
+        data.script.clone_from(&spec.unattend);
+    }
+    let present = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let mask = |secret: &GuestSecret| secret.is_set().then_some(GuestSecret::MASK);
+    let mut shown = json!({
+        "host_name": present(&host_name), "dns_servers": spec.first_boot.is_some().then(|| settings.dns.join(" ")),
+        "dns_search": present(&spec.dns_search.join(" ")), "custom_script": present(&data.script),
+        "user_name": present(&data.user_name), "authorized_ssh_keys": present(&data.ssh_keys.join("\n")),
+        "timezone": present(&data.timezone), "regenerate_ssh_keys": data.regenerates_keys.then_some(true),
+        "root_password": mask(&spec.password), "windows_license_key": mask(&spec.product_key),
+        "nic_configurations": nic_configurations::render(&shown_interfaces(vm)),
+    });
+    for (element, name) in WINDOWS_ELEMENTS {
+        let unused = vm.annotation(&format!("{UNUSED}{name}")).unwrap_or_default();
+        shown[element] = json!(present(if is_sysprep { sysprep.text(name) } else { unused }));
+    }
+    if crate::call::is_blank(&shown) { Value::Null } else { shown }
+}
+
+/// The fields for a run without any of the VM's settings. `null` if it has none.
+pub(super) fn disabled(vm: &Vm) -> Value {
     json!({
-        "host_name": settings.host_name, "dns_servers": settings.dns.join(" "), "custom_script": present(data.script),
-        "user_name": present(data.user_name), "authorized_ssh_keys": present(data.ssh_keys.join("\n")),
-        "timezone": present(data.timezone), "regenerate_ssh_keys": data.regenerates_keys.then_some(true),
+        "first_boot": vm.spec.first_boot.is_some().then(FirstBoot::default),
+        "sysprep": vm.spec.sysprep.is_set().then(Sysprep::default),
+        "unattend": (!vm.spec.unattend.is_empty()).then_some(""),
     })
 }
 
-/// One for each IP version that is configured.
-fn interfaces(configuration: &Input) -> Result<Vec<Interface>> {
-    let (nic, mut all) = (configuration.required("name")?, Vec::new());
-    configuration.choice("on_boot", &[("true", ())])?;
-    let protocols = [("static", Some(true)), ("none", None), ("dhcp", Some(false))];
-    for (protocol, element, protocols) in
-        [("boot_protocol", "ip", &protocols[..]), ("ipv6_boot_protocol", "ipv6", &protocols[..2])]
-    {
-        let ip = configuration.part(element);
-        ip.accept_hints(&["version"]);
-        match configuration.choice(protocol, protocols)?.unwrap_or(ip.has("address").then_some(true)) {
-            Some(true) => {
-                let address: IpAddr = ip.parsed("address", "an IP address")?.ok_or_else(|| ip.missing("address"))?;
-                let mask = ip.required("netmask")?;
-                let by_mask = mask.parse().ok().and_then(|mask| IpNet::with_netmask(address, mask).ok());
-                let network = by_mask.or_else(|| IpNet::new(address, mask.parse().ok()?).ok());
-                let network = network.ok_or_else(|| ip.invalid("netmask", "must be a netmask or a prefix length"))?;
-                all.push(Interface {
-                    nic: nic.clone(),
-                    addresses: vec![network.to_string()],
-                    gateway: ip.word("gateway")?,
-                });
-            }
-            Some(false) => all.push(Interface { nic: nic.clone(), addresses: vec!["dhcp".to_owned()], gateway: None }),
-            None => {}
-        }
-    }
-    Ok(all)
+/// A response's placeholder keeps the stored value. White space can be part of a password.
+fn read_secret(input: &Input, path: &str) -> Result<Option<String>> {
+    Ok(input.text(path)?.filter(|text| text != GuestSecret::MASK))
+}
+
+fn starts_with(script: &str, character: char) -> bool {
+    script.trim_start_matches(|it: char| it.is_whitespace() || it == '\u{feff}').starts_with(character)
 }
 
 impl Initialization {
+    /// Call it before the `os/type` beside `path` is consumed.
     pub(super) fn read(parent: &Input, path: &str) -> Result<Option<Initialization>> {
         let (input, given) = (parent.part(path), parent.peek(path));
         if given.is_null() {
             return Ok(None);
         }
-        let has_no_children = given.as_object().is_some_and(|children| children.values().all(Value::is_null));
+        // The elements of an OVF import are consumed earlier.
+        let is_absent = |(name, value): (&String, &Value)| {
+            value.is_null()
+                && !["configuration", "regenerate_ids", "cloud_init_network_protocol"].contains(&name.as_str())
+        };
+        let has_no_children = given.as_object().is_some_and(|children| children.iter().all(is_absent));
         if has_no_children || given.as_str().is_some_and(|text| text.trim().is_empty()) {
+            parent.accept_hints(&[path]);
             return Ok(Some(Initialization { is_reset: true, interfaces: Some(Vec::new()), ..Default::default() }));
         }
-        if input.word("root_password")?.is_some() {
-            let why = "is not supported, because every viewer of the VM could read it; use `authorized_ssh_keys`";
-            return Err(input.invalid("root_password", why));
-        }
-        let script = input.text("custom_script")?.map(|text| if text.trim().is_empty() { String::new() } else { text });
-        if script.as_ref().is_some_and(|text| text.trim_start().starts_with('<')) {
-            return Ok(Some(Initialization { unattend: script, ..Default::default() }));
-        }
         input.accept_hints(&["cloud_init_network_protocol"]);
-        let mut configured = input.has("nic_configurations").then(Vec::new);
-        for path in input.each("nic_configurations/nic_configuration") {
-            configured.get_or_insert_default().extend(interfaces(&input.part(&path))?);
-        }
         let trimmed = |name: &str| input.text(name).map(|text| text.map(|text| text.trim().to_owned()));
         let split = |text: String, separators: &[char]| -> Vec<String> {
             text.split(separators).map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
         };
+        let words = |name: &str| input.text(name).map(|text| text.map(|text| split(text, &[',', ' ', '\t', '\n'])));
+        let mut windows = Vec::new();
+        for (element, name) in WINDOWS_ELEMENTS {
+            windows.extend(trimmed(element)?.map(|value| (name, value)));
+        }
+        let product_key = read_secret(&input, "windows_license_key")?.map(|key| key.trim().to_owned());
         Ok(Some(Initialization {
-            interfaces: configured,
+            interfaces: nic_configurations::read(&input)?,
+            os_type: parent.peek(&path.replace("initialization", "os/type")).scalar(),
             host_name: trimmed("host_name")?,
-            dns: input.text("dns_servers")?.map(|text| split(text, &[',', ' ', '\t', '\n'])),
+            dns: words("dns_servers")?,
+            dns_search: words("dns_search")?,
             user_name: trimmed("user_name")?,
             ssh_keys: input.text("authorized_ssh_keys")?.map(|text| split(text, &['\n'])),
             timezone: trimmed("timezone")?,
             regenerates_keys: input.flag("regenerate_ssh_keys")?,
-            // oVirt has one element for both, so an empty one clears both.
-            unattend: script.clone().filter(String::is_empty),
-            script,
+            script: input.text("custom_script")?.map(|text| if text.trim().is_empty() { String::new() } else { text }),
+            windows,
+            secrets: [read_secret(&input, "root_password")?, product_key, None],
             ..Default::default()
         }))
+    }
+
+    /// Reads the element `vm/domain` of the action `start`: a domain to join, with the account for that.
+    pub(super) fn read_domain(initialization: &mut Option<Initialization>, domain: &Input) -> Result {
+        let Some(name) = domain.word("name")? else { return Ok(()) };
+        let it = initialization.get_or_insert_default();
+        it.windows.push(("domain", name));
+        it.windows.extend(domain.word("user/user_name")?.map(|user| ("domain_user", user)));
+        it.secrets[2] = read_secret(domain, "user/password")?;
+        Ok(())
     }
 
     /// Takes out the interfaces of a VM without NICs. Returns the value of [`DEFERRED`].
@@ -121,6 +178,16 @@ impl Initialization {
             true => Some(json!(std::mem::take(interfaces)).to_string()),
             false => Some(String::new()),
         }
+    }
+
+    /// The annotations that change, besides [`DEFERRED`].
+    pub(super) fn annotations(&self, vm: &Vm) -> impl Iterator<Item = (String, Value)> {
+        let is_unused = !self.is_reset && self.provisioner(vm) != Provisioner::Sysprep;
+        WINDOWS_ELEMENTS.into_iter().filter_map(move |(_, name)| {
+            let given = self.windows.iter().find(|(other, _)| *other == name).map(|(_, value)| value.as_str());
+            let (key, value) = (format!("{UNUSED}{name}"), if is_unused { given? } else { "" });
+            (vm.annotation(&key).unwrap_or_default() != value).then(|| (key, json!(value)))
+        })
     }
 
     pub(super) fn deferred(vm: &Vm) -> Option<Initialization> {
@@ -133,38 +200,110 @@ impl Initialization {
         super::annotate(call, &vm.id.to_string(), json!({DEFERRED: vm.annotation(DEFERRED).map(|_| "")})).await
     }
 
+    /// The format of a script decides, then the action, then the VM's settings, and then its operating system.
+    fn provisioner(&self, vm: &Vm) -> Provisioner {
+        let os_type = self.os_type.as_deref().or(vm.annotation(OS_TYPE)).unwrap_or_default().to_ascii_lowercase();
+        let is_windows =
+            if self.os_type.is_some() { os_type.starts_with("windows") } else { vm.spec.os == OsKind::Windows };
+        let is_coreos = ["rhcos", "fedora_coreos", "coreos"].iter().any(|name| os_type.starts_with(name));
+        let has_script = self.script.is_none() && vm.spec.first_boot.as_ref().is_some_and(|it| it.user_data.is_some());
+        match (self.script.as_deref().filter(|script| !script.is_empty()), self.provisioner) {
+            (Some(script), _) if starts_with(script, '<') => Provisioner::Sysprep,
+            (Some(script), _) if starts_with(script, '{') => Provisioner::Ignition,
+            (_, Some(chosen)) => chosen,
+            (Some(_), None) => Provisioner::CloudInit,
+            _ if uses_sysprep(&vm.spec) && (is_windows || vm.spec.sysprep.is_set()) => Provisioner::Sysprep,
+            // Cloudbase-Init reads the settings of cloud-init.
+            _ if is_windows && vm.spec.first_boot.is_none() => Provisioner::Sysprep,
+            _ if is_coreos && !has_script => Provisioner::Ignition,
+            _ => Provisioner::CloudInit,
+        }
+    }
+
     /// The fields of the VM's spec that change.
     pub(super) fn spec(&self, vm: &Vm) -> Result<Value> {
-        let current = vm.spec.first_boot.clone().unwrap_or_default();
-        let mut merged = if self.is_reset { FirstBoot::default() } else { current.clone() };
-        let data = UserData::of(&merged);
-        let data = UserData {
-            user_name: self.user_name.clone().unwrap_or(data.user_name),
-            ssh_keys: self.ssh_keys.clone().unwrap_or(data.ssh_keys),
-            timezone: self.timezone.clone().unwrap_or(data.timezone),
-            regenerates_keys: self.regenerates_keys.unwrap_or(data.regenerates_keys),
-            script: self.script.clone().unwrap_or(data.script),
-        };
-        data.write(&mut merged)?;
-        merged.host_name = self.host_name.clone().unwrap_or(merged.host_name);
-        merged.dns = self.dns.clone().unwrap_or(merged.dns);
-        if let Some(interfaces) = &self.interfaces {
-            merged.interfaces = with_nic_ids(vm, interfaces.clone())?;
+        if self.is_reset {
+            let unattend = (vm.spec.sysprep.is_set() && !vm.spec.unattend.is_empty()).then_some("");
+            let mut fields = disabled(vm);
+            fields["unattend"] = json!(unattend);
+            return Ok(fields);
         }
-        let unattend = self.unattend.as_ref().filter(|text| **text != vm.spec.unattend);
-        Ok(json!({"first_boot": (merged != current).then_some(merged), "unattend": unattend}))
+        let provisioner = self.provisioner(vm);
+        let is_sysprep = provisioner == Provisioner::Sysprep;
+        if !is_sysprep && self.secrets[1..].iter().flatten().any(|secret| !secret.is_empty()) {
+            return Err(crate::Fault::bad_request(
+                "`windows_license_key` and the password of `domain` need sysprep; set `os/type` to a Windows system",
+            ));
+        }
+        // oVirt has one element for the script and the unattend file, so an empty one clears both.
+        let unattend =
+            self.script.as_ref().filter(|text| (is_sysprep || text.is_empty()) && **text != vm.spec.unattend);
+        let mut fields = json!({
+            "first_boot": self.first_boot(vm, provisioner)?, "unattend": unattend,
+            "dns_search": self.dns_search.as_ref().filter(|domains| **domains != vm.spec.dns_search),
+            "sysprep": is_sysprep.then(|| self.sysprep(vm)).filter(|settings| *settings != *vm.spec.sysprep),
+        });
+        for ((field, text), stored) in VmSpec::SECRET_FIELDS.into_iter().zip(&self.secrets).zip(vm.spec.secrets()) {
+            fields[field] = json!(text.as_ref().filter(|text| !text.is_empty() || stored.is_set()));
+        }
+        Ok(fields)
     }
-}
 
-fn with_nic_ids(vm: &Vm, mut interfaces: Vec<Interface>) -> Result<Vec<Interface>> {
-    let nics = &vm.spec.nics;
-    let is_single = nics.len() == 1 && interfaces.windows(2).all(|pair| pair[0].nic == pair[1].nic);
-    for interface in &mut interfaces {
-        let by_name = nics.iter().find(|nic| nics::name(vm, nic) == interface.nic);
-        let position = interface.nic.strip_prefix("eth").and_then(|it| it.parse().ok()).or(is_single.then_some(0));
-        let why = "the element `nic_configuration/name` matches no NIC of the VM; use the NIC's name, or eth0 for \
-                   the first";
-        interface.nic = by_name.or_else(|| nics.get(position?)).ok_or_else(|| Fault::bad_request(why))?.id.clone();
+    fn sysprep(&self, vm: &Vm) -> Sysprep {
+        let mut settings = Sysprep::clone(&vm.spec.sysprep);
+        let shared = [("computer_name", &self.host_name), ("user", &self.user_name), ("time_zone", &self.timezone)];
+        let shared = shared.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
+        for (name, value) in shared.chain(self.windows.iter().map(|(name, value)| (*name, value))) {
+            settings.values_mut().into_iter().filter(|(it, _)| *it == name).for_each(|(_, it)| it.clone_from(value));
+        }
+        // Empty settings would remove the secrets, and a password alone would otherwise go to cloud-init.
+        let has_password = self.secrets[0].as_ref().is_some_and(|password| !password.is_empty());
+        if !settings.is_set() && (vm.spec.sysprep.is_set() || has_password) {
+            Sysprep::ANY_NAME.clone_into(&mut settings.computer_name);
+        }
+        settings
     }
-    Ok(interfaces)
+
+    /// `None` if the cloud-init settings do not change. With sysprep, they get the elements that it has no use for.
+    fn first_boot(&self, vm: &Vm, provisioner: Provisioner) -> Result<Option<FirstBoot>> {
+        let current = vm.spec.first_boot.clone().unwrap_or_default();
+        let (mut merged, data) = (current.clone(), UserData::of(&current));
+        let shared = |value: &Option<String>| value.clone().filter(|_| provisioner != Provisioner::Sysprep);
+        let mut data = UserData {
+            user_name: shared(&self.user_name).unwrap_or(data.user_name),
+            ssh_keys: self.ssh_keys.clone().unwrap_or(data.ssh_keys),
+            timezone: shared(&self.timezone).unwrap_or(data.timezone),
+            regenerates_keys: self.regenerates_keys.unwrap_or(data.regenerates_keys),
+            script: shared(&self.script).unwrap_or(data.script),
+        };
+        merged.host_name = shared(&self.host_name).unwrap_or(merged.host_name);
+        merged.dns = self.dns.clone().unwrap_or(merged.dns);
+        // A list that is sent back as it was read keeps the addresses that it cannot show.
+        let shown = nic_configurations::render(&nic_configurations::with_guest_names(vm, current.interfaces.clone()));
+        if let Some(interfaces) = self.interfaces.as_ref().filter(|it| nic_configurations::render(it) != shown) {
+            merged.interfaces = nic_configurations::with_nic_ids(vm, interfaces.clone())?;
+        }
+        // Without any configuration, cloud-init would also use DHCP on the first NIC.
+        let has_search = !self.dns_search.as_ref().unwrap_or(&vm.spec.dns_search).is_empty();
+        if let Some(nic) = vm.spec.nics.first().filter(|_| has_search || !merged.dns.is_empty())
+            && merged.interfaces.is_empty()
+        {
+            merged.interfaces.push(Interface { nic: nic.id.clone(), addresses: Vec::new(), gateway: None });
+        }
+        let has_password = self.secrets[0].as_ref().map_or(vm.spec.password.is_set(), |text| !text.is_empty());
+        if provisioner == Provisioner::Ignition && !starts_with(&data.script, '{') {
+            if !data.script.is_empty() {
+                return Err(crate::Fault::bad_request(
+                    "for Ignition, `custom_script` must be an Ignition config in JSON",
+                ));
+            }
+            if has_password || !merged.is_unset() || data != UserData::default() {
+                "{}".clone_into(&mut data.script);
+            }
+        }
+        data.write(&mut merged)?;
+        // Empty settings would also remove the password and the search domains.
+        let is_needed = merged.is_unset() && (has_password || has_search);
+        Ok((merged != current && !is_needed).then_some(merged))
+    }
 }

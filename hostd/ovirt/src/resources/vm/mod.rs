@@ -2,14 +2,22 @@
 //! modules its devices.
 
 pub(super) mod attachments;
-mod boot;
+pub(super) mod boot;
+pub(super) mod copies;
 pub(super) mod create;
 mod devices;
 mod host_devices;
 mod initialization;
+mod nic_configurations;
+mod nic_filters;
 pub(super) mod nics;
+mod numa;
+pub(super) mod ovf;
+pub(super) mod placement;
 mod power;
 mod settings;
+mod snapshot_disks;
+mod time_zone;
 mod user_data;
 mod view;
 
@@ -22,7 +30,7 @@ use serde_json::{Value, json};
 use statemachine::state::{Annotations, Disk};
 use statemachine::storage::DISK_PREFIX;
 
-pub(super) use self::view::constants;
+pub(super) use self::settings::TEMPLATE;
 use super::{consoles, snapshots};
 use crate::call::Call;
 use crate::collection::{Collection, stub};
@@ -52,21 +60,28 @@ pub(super) fn collections() -> Vec<Collection> {
             ("type", Choice("type", "server desktop high_performance")),
             ("memory", Number("_memory_mib")),
         ])
-        .constants(constants())
         .always_read(&["memory", "cpu", "initialization"])
         .on_add(create::add)
         .on_update(settings::update)
         .on_remove(create::remove)
         .action("clone", create::clone)
+        .action("export", super::exports::export_vm)
+        .action("exporttopathonhost", super::ova::export_vm)
         .action("previewsnapshot", snapshots::preview)
         .action("commitsnapshot", |call| snapshots::end_preview(call, true))
         .action("undosnapshot", |call| snapshots::end_preview(call, false))
         .action_with_result("ticket", |call: Call| async move { consoles::ticket(&call, &call.item) });
-    [power::with_actions(vms), attachments::collection(), nics::collection()]
-        .into_iter()
-        .chain(devices::collections())
-        .chain(host_devices::collections())
-        .collect()
+    [
+        power::with_actions(vms),
+        attachments::collection(),
+        nics::collection(),
+        nic_filters::collection(),
+        numa::collection(),
+    ]
+    .into_iter()
+    .chain(devices::collections())
+    .chain(host_devices::collections())
+    .collect()
 }
 
 pub(super) struct Vm {
@@ -109,15 +124,13 @@ impl Vm {
 
     /// `wanted`, or with a number if a device has that id.
     fn free_device_id(&self, wanted: &str) -> String {
-        let is_free = |id: &String| {
+        let recorded = nics::without_profile(&self.annotations);
+        free_id(wanted, |id| {
             !self.spec.has_device(id)
-                && self.devices.iter().all(|it| it.id != *id)
-                && self.spec.host_devices().all(|it| it.id != *id)
-        };
-        std::iter::once(wanted.to_owned())
-            .chain((2..).map(|it| format!("{wanted}-{it}")))
-            .find(is_free)
-            .unwrap_or_default()
+                && self.devices.iter().all(|it| it.id != id)
+                && self.spec.host_devices().all(|it| it.id != id)
+                && recorded.iter().all(|it| it.id != id)
+        })
     }
 
     /// Quorate would apply a changed device only at the next start, whereas the client expects it at once.
@@ -152,13 +165,19 @@ impl Vm {
     }
 }
 
+/// `wanted`, or with the first number that makes it free.
+pub(super) fn free_id(wanted: &str, is_free: impl Fn(&str) -> bool) -> String {
+    let numbered = (2..).map(|it| format!("{wanted}-{it}"));
+    std::iter::once(wanted.to_owned()).chain(numbered).find(|id| is_free(id)).unwrap_or_default()
+}
+
 /// `search` is in Quorate's language.
 pub(super) async fn ids(site: &Site, search: &str) -> Result<Vec<String>> {
     Ok(site.read::<List<String>>(&format!("search/vms?search={}", encoded(search))).await?.items)
 }
 
 /// Searches ignore case, so a repeated removal of `web` would find and remove `Web`.
-async fn require_distinct_name(call: &Call, name: &str, own_id: &str) -> Result {
+pub(super) async fn require_distinct_name(call: &Call, name: &str, own_id: &str) -> Result {
     let name = statemachine::names::vm(name).map_err(|why| call.input.invalid("name", &why))?;
     match ids(call, &format!("name=\"{name}\"")).await?.iter().all(|id| id == own_id) {
         true => Ok(()),

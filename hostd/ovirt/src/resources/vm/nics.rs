@@ -1,18 +1,39 @@
-//! The NICs of a VM. An unplugged NIC stays in the guest without a link, so that it keeps its addresses.
+//! The NICs of a VM. An unplugged NIC stays in the guest without a link, so that it keeps its addresses. Quorate's NICs
+//! need a network, so one without a profile is only an annotation until it gets one.
 
 use serde_json::{Value, json};
-use statemachine::state::{Nic, NicModel};
+use statemachine::state::{Annotations, Nic, NicModel};
 
 use super::initialization::Initialization;
-use super::{Vm, annotate};
-use crate::call::Call;
+use super::{Vm, annotate, nic_filters};
+use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
-use crate::resources::{annotation, dns_label, name_in, networks};
+use crate::resources::{annotation, dns_label, name_in, networks, vnic_profiles};
 use crate::site::id_of;
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
-const MODELS: &[(&str, NicModel)] = &[("virtio", NicModel::Virtio), ("e1000e", NicModel::E1000e)];
+// Annotations of the VM, each followed by the NIC's id in Quorate.
+pub(super) const NAME_PREFIX: &str = "ovirt/nic_name/";
+/// The requested `interface`. It applies while it yields the NIC's model.
+pub(super) const MODEL_PREFIX: &str = "ovirt/nic_model/";
+/// The value is the element `linked`.
+pub(super) const UNPLUGGED_PREFIX: &str = "ovirt/nic_unplugged/";
+pub(super) const STORED_PREFIX: &str = "ovirt/nic/";
+/// The id that the client chose. It has a meaning only within the VM.
+const ALIAS_PREFIX: &str = "ovirt/nic_id/";
+/// The definition of a NIC without a profile.
+const RECORD_PREFIX: &str = "ovirt/nic_without_profile/";
+
+/// A guest that has a driver for an older emulated model has one for the e1000e too.
+const MODELS: &[(&str, NicModel)] = &[
+    ("virtio", NicModel::Virtio),
+    ("e1000e", NicModel::E1000e),
+    ("e1000", NicModel::E1000e),
+    ("rtl8139", NicModel::E1000e),
+    ("rtl8139_virtio", NicModel::Virtio),
+    ("pci_passthrough", NicModel::Virtio),
+];
 
 pub(super) fn collection() -> Collection {
     Collection::new("vms/*/nics", "nic", list)
@@ -23,24 +44,45 @@ pub(super) fn collection() -> Collection {
         .action("deactivate", |call| update(call, Some(false)))
 }
 
-fn name_key(id: &str) -> String {
-    format!("ovirt/nic_name/{id}")
-}
-
-/// The annotation of an unplugged NIC. Its value is the element `linked`.
-fn unplugged_key(id: &str) -> String {
-    format!("ovirt/nic_unplugged/{id}")
+fn key(prefix: &str, id: &str) -> String {
+    format!("{prefix}{id}")
 }
 
 pub(super) fn name<'a>(vm: &'a Vm, nic: &'a Nic) -> &'a str {
-    vm.annotation(&name_key(&nic.id)).unwrap_or(&nic.id)
+    vm.annotation(&key(NAME_PREFIX, &nic.id)).unwrap_or(&nic.id)
+}
+
+pub(in crate::resources) fn is_connected(nic: &Nic) -> bool {
+    !nic.attachment().is_empty()
+}
+
+pub(super) fn without_profile(annotations: &Annotations) -> Vec<Nic> {
+    let records = with_prefix(annotations, RECORD_PREFIX);
+    let nics = records.filter_map(|(id, text)| serde_json::from_str::<Nic>(text).ok().filter(|nic| nic.id == id));
+    nics.filter(|nic| !is_connected(nic)).collect()
+}
+
+/// The annotation that holds `nic` if it has no profile, and is empty otherwise.
+pub(super) fn record(nic: &Nic) -> (String, String) {
+    (key(RECORD_PREFIX, &nic.id), if is_connected(nic) { String::new() } else { json!(nic).to_string() })
+}
+
+/// The NICs of a definition, followed by those without a profile.
+pub(in crate::resources) fn all(connected: &[Nic], annotations: &Annotations) -> Vec<Nic> {
+    let others = without_profile(annotations).into_iter().filter(|nic| connected.iter().all(|it| it.id != nic.id));
+    connected.iter().cloned().chain(others).collect()
 }
 
 /// `kind` is `vm` or `template`.
-pub(in crate::resources) fn render(owner: &Value, kind: &str, nic: &Nic) -> Value {
+pub(in crate::resources) fn render(owner: &Value, kind: &str, nic: &Nic, annotations: &Annotations) -> Value {
+    let own = |prefix| annotations.get(&key(prefix, &nic.id)).map(String::as_str);
+    let (id, unplugged) =
+        (id_of(format!("{kind}/{}/nic/{}", owner.id(), nic.id)), own(UNPLUGGED_PREFIX).filter(|_| nic.link_down));
+    let model = own(MODEL_PREFIX).filter(|name| MODELS.contains(&(*name, nic.model)));
     json!({
-        "id": id_of(format!("{kind}/{}/nic/{}", owner.id(), nic.id)), "name": nic.id, "_key": nic.id,
-        "interface": name_in(MODELS, nic.model), "linked": !nic.link_down, "plugged": true,
+        "id": own(ALIAS_PREFIX).filter(|alias| alias.parse::<uuid::Uuid>().is_ok()).unwrap_or(&id), "_native_id": id,
+        "name": own(NAME_PREFIX).unwrap_or(&nic.id), "_key": nic.id, "interface": model.or(name_in(MODELS, nic.model)),
+        "linked": !nic.link_down || unplugged == Some("true"), "plugged": unplugged.is_none(),
         "vnic_profile": nic.is_on_network().then(|| networks::profile_reference(&nic.network, nic.profile_name())),
         kind: reference(&format!("{kind}s"), owner.id()), "_host": owner["_host"],
     })
@@ -48,77 +90,164 @@ pub(in crate::resources) fn render(owner: &Value, kind: &str, nic: &Nic) -> Valu
 
 async fn list(call: Call) -> Result<Vec<Value>> {
     let vm = Vm::load(&call, call.parent.id()).await?;
-    let nics = vm.spec.nics.iter().map(|nic| {
-        let unplugged = vm.annotation(&unplugged_key(&nic.id)).filter(|_| nic.link_down);
-        render(&call.parent, "vm", nic).merged(json!({
-            "name": name(&vm, nic), "mac": {"address": nic.mac_of(vm.id)}, "plugged": unplugged.is_none(),
-            "linked": !nic.link_down || unplugged == Some("true"),
-        }))
+    let nics = all(&vm.spec.nics, &vm.annotations).into_iter().map(|nic| {
+        render(&call.parent, "vm", &nic, &vm.annotations).merged(json!({"mac": {"address": nic.mac_of(vm.id)}}))
     });
     Ok(nics.collect())
 }
 
-/// Applies the input to `nic`, except for the name. Returns the annotation of its plug.
+/// Applies the input to `nic`, except for the name. Returns its annotations.
 async fn read(call: &Call, nic: &mut Nic, plugged: Option<bool>) -> Result<Value> {
-    let input = &call.input;
-    input.accept_hints(&["description"]);
-    if input.has("vnic_profile") || call.item.is_null() {
-        let profile = call.required_reference("vnic_profile", "vnicprofiles").await?;
-        if nic.network != profile.text("_network") {
+    let (input, has_profile) = (&call.input, call.input.has("vnic_profile"));
+    let mut profile = call.referenced("vnic_profile", "vnicprofiles").await?;
+    if has_profile {
+        let profile = profile.clone().unwrap_or_default();
+        vnic_profiles::apply_policy(call, &profile, nic).await?;
+        if nic.network != profile.text("_network") || profile.is_null() {
             (nic.network, nic.bridge, nic.ip) = (profile.text("_network").to_owned(), String::new(), None);
         }
         nic.profile = Some(profile.text("_profile")).filter(|it| *it != Nic::DEFAULT_PROFILE).unwrap_or("").to_owned();
     }
-    nic.model = input.choice("interface", MODELS)?.unwrap_or(nic.model);
+    let model = input.choice("interface", &MODELS.iter().map(|it| (it.0, *it)).collect::<Vec<_>>())?;
+    if model.is_some_and(|(name, _)| name == "pci_passthrough") && nic.is_on_network() {
+        if profile.is_none() {
+            profile = Some(call.lookup("vnicprofiles", call.item["vnic_profile"].id()).await?);
+        }
+        if profile.is_some_and(|it| it.text("pass_through/mode") != "enabled") {
+            return Err(input.invalid("interface", "can be `pci_passthrough` only with a `pass_through` profile"));
+        }
+    }
+    nic.model = model.map_or(nic.model, |(_, model)| model);
     nic.mac = input.parsed("mac/address", "a MAC address")?.or(nic.mac);
     let linked = input.flag("linked")?.unwrap_or(call.item["linked"] != false);
     let plugged = plugged.or(input.flag("plugged")?).unwrap_or(call.item["plugged"] != false);
     nic.link_down = !(linked && plugged);
-    Ok(json!({unplugged_key(&nic.id): if plugged { String::new() } else { linked.to_string() }}))
+    let (record_key, record) = record(nic);
+    Ok(json!({
+        key(UNPLUGGED_PREFIX, &nic.id): if plugged { String::new() } else { linked.to_string() }, record_key: record,
+        key(MODEL_PREFIX, &nic.id): model.map(|(name, model)| if name == model.as_str() { "" } else { name }),
+    }))
 }
 
-fn read_name(call: &Call, vm: &Vm) -> Result<Option<String>> {
-    match annotation(&call.input, "name")?.filter(|name| !name.is_empty()) {
-        Some(wanted) if vm.spec.nics.iter().any(|nic| name(vm, nic) == wanted) => {
-            Err(Fault::conflict(format!("VM {} already has a NIC with this name", vm.name)))
-        }
-        wanted => Ok(wanted),
+async fn read_name(call: &Call) -> Result<Option<String>> {
+    let wanted = annotation(&call.input, "name")?.filter(|name| !name.is_empty());
+    match wanted.is_some() && call.items().await?.iter().any(|it| it["name"].as_str() == wanted.as_deref()) {
+        true => Err(Fault::conflict(format!("{} already has a NIC with this name", call.parent.text("name")))),
+        false => Ok(wanted),
+    }
+}
+
+/// Reads a new NIC of a VM or template, and its annotations. `free_id` makes an id unique.
+pub(in crate::resources) async fn read_new(call: &Call, free_id: impl Fn(&str) -> String) -> Result<(Nic, Value)> {
+    let name = read_name(call).await?.ok_or_else(|| call.input.missing("name"))?;
+    let (alias, siblings) = (call.input.uuid("id")?.map(|id| id.to_string()), call.items().await?);
+    if alias.as_deref().is_some_and(|id| siblings.iter().any(|it| it.id() == id || it["_native_id"] == id)) {
+        return Err(Fault::conflict(format!("{} already has a NIC with this id", call.parent.text("name"))));
+    }
+    if siblings.len() >= statemachine::state::VmSpec::MAX_NICS {
+        return Err(Fault::conflict(format!(
+            "{} has {} NICs; remove one first",
+            call.parent.text("name"),
+            siblings.len()
+        )));
+    }
+    let label = Some(dns_label(&format!("{name:.12}"))).filter(|label| !label.is_empty());
+    let mut nic = Nic::on_network(&free_id(label.as_deref().unwrap_or("nic")), "");
+    let annotations = read(call, &mut nic, None).await?.merged(json!({
+        key(NAME_PREFIX, &nic.id): if name == nic.id { "" } else { &name },
+        key(ALIAS_PREFIX, &nic.id): alias.unwrap_or_default(),
+    }));
+    Ok((nic, annotations))
+}
+
+/// Reads the change of `call.item`, which is one of `all`. Returns the old and the new NIC, and its annotations.
+pub(in crate::resources) async fn read_change(
+    call: &Call,
+    all: &[Nic],
+    plugged: Option<bool>,
+) -> Result<(Nic, Nic, Value)> {
+    let id = call.item.key();
+    let before = all.iter().find(|nic| nic.id == id).ok_or_else(|| Fault::not_found("NIC", id))?;
+    if call.input.peek("id") == call.item["_native_id"] {
+        call.input.take("id");
+    }
+    let mut nic = before.clone();
+    let annotations =
+        read(call, &mut nic, plugged).await?.merged(json!({key(NAME_PREFIX, id): read_name(call).await?}));
+    Ok((before.clone(), nic, annotations))
+}
+
+/// The annotations that remove those of the NIC `id`.
+pub(in crate::resources) fn forgotten(id: &str) -> Value {
+    let keys = [NAME_PREFIX, MODEL_PREFIX, UNPLUGGED_PREFIX, ALIAS_PREFIX, RECORD_PREFIX].map(|prefix| key(prefix, id));
+    keys.into_iter().chain([nic_filters::key(id)]).map(|key| (key, "")).collect()
+}
+
+async fn plug(call: &Call, vm: &Vm, nic: &Nic, annotations: Value) -> Result {
+    vm.change_device(call, &nic.id, json!({"plug": {"nics": [nic]}}), annotations).await?;
+    let vm = Vm::load(call, call.parent.id()).await?;
+    match Initialization::deferred(&vm).filter(|it| it.spec(&vm).is_ok()) {
+        Some(initialization) => initialization.apply(call, &vm).await,
+        None => Ok(()),
     }
 }
 
 async fn add(call: Call) -> Result<String> {
     let vm = Vm::load(&call, call.parent.id()).await?;
-    let name = read_name(&call, &vm)?.ok_or_else(|| call.input.missing("name"))?;
-    let label = Some(dns_label(&format!("{name:.12}"))).filter(|label| !label.is_empty());
-    let mut nic = Nic::on_network(&vm.free_device_id(label.as_deref().unwrap_or("nic")), "");
-    let annotations = read(&call, &mut nic, None).await?;
-    let annotations = annotations.merged(json!({name_key(&nic.id): if name == nic.id { "" } else { &name }}));
-    vm.change_device(&call, &nic.id, json!({"plug": {"nics": [nic]}}), annotations).await?;
-    let vm = Vm::load(&call, call.parent.id()).await?;
-    if let Some(initialization) = Initialization::deferred(&vm).filter(|it| it.spec(&vm).is_ok()) {
-        initialization.apply(&call, &vm).await?;
+    let (nic, annotations) = read_new(&call, |wanted| vm.free_device_id(wanted)).await?;
+    match is_connected(&nic) {
+        true => plug(&call, &vm, &nic, annotations).await?,
+        false => annotate(&call, call.parent.id(), annotations).await?,
     }
-    Ok(render(&call.parent, "vm", &nic).id().to_owned())
+    Ok(render(&call.parent, "vm", &nic, &Annotations::new()).id().to_owned())
 }
 
 async fn update(call: Call, plugged: Option<bool>) -> Result {
-    let (vm, id) = (Vm::load(&call, call.parent.id()).await?, call.item.key());
-    let mut nics = vm.spec.nics.clone();
-    let nic = nics.iter_mut().find(|nic| nic.id == id).ok_or_else(|| Fault::not_found("NIC", id))?;
-    let before = nic.clone();
-    let annotations = read(&call, nic, plugged).await?.merged(json!({name_key(id): read_name(&call, &vm)?}));
-    let changes_link = std::mem::replace(&mut nic.link_down, before.link_down) != before.link_down;
-    if *nic != before {
-        vm.require_stopped("the profile, interface and MAC address of a NIC")?;
-        call.patch(&vm.path(), json!({"spec": {"nics": nics}})).await?;
-    }
-    if changes_link {
-        call.write("PUT", &format!("{}/nics/{id}/link", vm.path()), json!({"up": before.link_down})).await?;
+    let vm = Vm::load(&call, call.parent.id()).await?;
+    let (before, mut nic, annotations) = read_change(&call, &all(&vm.spec.nics, &vm.annotations), plugged).await?;
+    match (is_connected(&before), is_connected(&nic)) {
+        (false, false) => {}
+        (false, true) => {
+            // The client has seen this address, whereas the MAC pool would assign another.
+            nic.mac = Some(nic.mac_of(vm.id));
+            return plug(&call, &vm, &nic, annotations).await;
+        }
+        (true, false) => return vm.change_device(&call, &nic.id, json!({"unplug": [nic.id]}), annotations).await,
+        (true, true) => change(&call, &vm, &before, &nic).await?,
     }
     annotate(&call, call.parent.id(), annotations).await
 }
 
+async fn change(call: &Call, vm: &Vm, before: &Nic, nic: &Nic) -> Result {
+    let path = format!("{}/nics/{}", vm.path(), nic.id);
+    if (nic.model, nic.mac_of(vm.id)) != (before.model, before.mac_of(vm.id)) {
+        vm.require_stopped("the interface and MAC address of a NIC")?;
+        let mut nics = vm.spec.nics.clone();
+        nics.iter_mut().filter(|it| it.id == nic.id).for_each(|it| (it.model, it.mac) = (nic.model, nic.mac));
+        call.patch(&vm.path(), json!({"spec": {"nics": nics}})).await?;
+    }
+    let policy =
+        |it: &Nic| json!({"rate_in_kbps": it.rate_in_kbps, "rate_out_kbps": it.rate_out_kbps, "mirror": it.mirror});
+    if policy(nic) != policy(before) {
+        call.patch(&path, policy(nic)).await?;
+    }
+    let mut requests = Vec::new();
+    if (&nic.network, &nic.profile) != (&before.network, &before.profile) {
+        let profile = Some(&nic.profile).filter(|it| !it.is_empty());
+        requests.push(("network", json!({"network": nic.network, "profile": profile, "ip": nic.ip})));
+    }
+    // A NIC that loses its link must not reach the new network first, nor one that gains it the old network.
+    if nic.link_down != before.link_down {
+        requests.insert(if nic.link_down { 0 } else { requests.len() }, ("link", json!({"up": !nic.link_down})));
+    }
+    for (route, body) in requests {
+        call.write("PUT", &format!("{path}/{route}"), body).await?;
+    }
+    Ok(())
+}
+
 async fn remove(call: Call) -> Result {
     let (vm, id) = (Vm::load(&call, call.parent.id()).await?, call.item.key());
-    vm.change_device(&call, id, json!({"unplug": [id]}), json!({name_key(id): "", unplugged_key(id): ""})).await
+    let unplug = vm.spec.nics.iter().any(|nic| nic.id == id).then_some([id]);
+    vm.change_device(&call, id, json!({"unplug": unplug}), forgotten(id)).await
 }

@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 use statemachine::storage::JobKind;
 use statemachine::view::VmStatus;
 
-use super::initialization::Initialization;
+use super::initialization::{self, Initialization, Provisioner};
 use super::{Vm, boot, devices};
 use crate::call::{Call, is_blank};
 use crate::collection::Collection;
+use crate::input::Input;
 use crate::resources::hosts;
 use crate::wire::Tree;
 use crate::{Fault, Result};
@@ -44,11 +45,8 @@ async fn send(call: &Call, route: &str, body: Value) -> Result {
 async fn start(mut call: Call) -> Result {
     call.expected = json!({"vm": *call.item}).into();
     let (input, mut vm) = (&call.input, Vm::load(&call, call.item.id()).await?);
-    let uses = [input.flag("use_cloud_init")?, input.flag("use_sysprep")?, input.flag("use_initialization")?];
-    if uses.into_iter().flatten().max() == Some(false) && (vm.spec.first_boot.is_some() || !vm.spec.unattend.is_empty())
-    {
-        return Err(input.invalid("use_cloud_init", "and its siblings cannot be false for a VM with `initialization`"));
-    }
+    let (provisioner, is_disabled) = read_provisioner(input)?;
+    reject_unsupported(input, &call.item)?;
     if vm.status == VmStatus::Paused {
         return send(&call, "resume", json!({})).await;
     }
@@ -76,7 +74,15 @@ async fn start(mut call: Call) -> Result {
         boot_order = Some(kinds.into_iter().flat_map(devices).collect::<Vec<_>>());
     }
     // As in oVirt, an empty element leaves the run with the initialization of the definition.
-    let initialization = Initialization::read(input, "vm/initialization")?.filter(|it| !it.is_reset);
+    let mut initialization = Initialization::read(input, "vm/initialization")?.filter(|it| !it.is_reset);
+    Initialization::read_domain(&mut initialization, &input.part("vm/domain"))?;
+    // The type only selects sysprep or Ignition, and every console is VNC with the client's keyboard layout.
+    input.accept_hints(&["vm/os/type", "vm/display/type", "vm/display/video_type", "vm/display/keyboard_layout"]);
+    if input.is_set("volatile")? && (boot_order.is_some() || medium.is_some()) {
+        let why = "cannot be true with a boot order or a CD-ROM, which last through the guest's own reboots; omit it, \
+                   and use the action `reboot` to end the run";
+        return Err(input.invalid("volatile", why));
+    }
     let has_interfaces = initialization.as_ref().is_some_and(|it| it.interfaces.is_some());
     if let Some(deferred) = Initialization::deferred(&vm).filter(|_| !has_interfaces) {
         vm.require_stopped("the initialization")?;
@@ -84,12 +90,60 @@ async fn start(mut call: Call) -> Result {
         vm = Vm::load(&call, call.item.id()).await?;
     }
     let mut once = json!({"boot_order": boot_order, "cdroms": medium.map(|path| [path])});
-    if let Some(initialization) = initialization {
+    if is_disabled {
+        // A guest that runs or resumes keeps its devices.
+        if vm.require_stopped("the initialization").is_ok() {
+            once = once.merged(initialization::disabled(&vm));
+        }
+    } else if let Some(mut initialization) = initialization {
         vm.require_stopped("the initialization")?;
+        initialization.provisioner = provisioner;
         once = once.merged(initialization.spec(&vm)?);
     }
     let route = if is_blank(&once) { "start" } else { "run-once" };
     send(&call, route, once.merged(json!({"host": host}))).await
+}
+
+/// Also returns whether the run has no initialization: as in oVirt, one of the three is false, and none is true.
+fn read_provisioner(input: &Input) -> Result<(Option<Provisioner>, bool)> {
+    let (mut chosen, mut has_false) = (None, false);
+    for (element, provisioner) in [
+        ("use_cloud_init", Provisioner::CloudInit),
+        ("use_ignition", Provisioner::Ignition),
+        ("use_sysprep", Provisioner::Sysprep),
+    ] {
+        match input.flag(element)? {
+            Some(true) if chosen.is_some() => {
+                return Err(Fault::conflict(
+                    "only one of `use_cloud_init`, `use_ignition` and `use_sysprep` can be true",
+                ));
+            }
+            Some(true) => chosen = Some(provisioner),
+            given => has_false |= given.is_some(),
+        }
+    }
+    let is_requested = input.is_set("use_initialization")? || chosen.is_some();
+    Ok((chosen, has_false && !is_requested))
+}
+
+fn reject_unsupported(input: &Input, vm: &Value) -> Result {
+    for (element, why) in [
+        ("pause", "cannot be true, because a guest runs as soon as it starts; omit it"),
+        ("attach_wgt", "cannot be true; upload the drivers' ISO image, and name it in `vm/cdroms`"),
+        ("vm/stateless", "cannot be true for one run; create a snapshot, and restore it after the run"),
+    ] {
+        if input.is_set(element)? {
+            return Err(input.invalid(element, why));
+        }
+    }
+    for path in ["os/kernel", "os/initrd", "os/cmdline"] {
+        let element = format!("vm/{path}");
+        if input.word(&element)?.is_some_and(|value| value != vm.text(path)) {
+            let why = "cannot be set for one run; boot from a CD-ROM or the network, or use `quorate vm set --kernel`";
+            return Err(input.invalid(&element, why));
+        }
+    }
+    Ok(())
 }
 
 async fn stop(call: Call, mode: &str, mut limit: Duration) -> Result {

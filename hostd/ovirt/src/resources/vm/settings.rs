@@ -1,34 +1,45 @@
 //! Reads the elements of a new or changed VM, and applies them.
 
 use serde_json::{Value, json};
-use statemachine::state::{Cpu, CpuModel, CpuPolicy, MachineType, Topology, VmSpec};
+use statemachine::state::{Annotations, Cpu, CpuModel, CpuPolicy, MachineType, Topology, VmSpec};
 
 use super::initialization::{DEFERRED, Initialization};
-use super::{Vm, annotate, boot};
+use super::placement::{self, Placement};
+use super::{Vm, annotate, boot, time_zone};
 use crate::Result;
 use crate::call::{Call, is_blank};
 use crate::input::Input;
-use crate::resources::{MIB, annotation};
+use crate::resources::{MIB, annotation, templates};
 use crate::wire::Tree;
 
 // Annotations of the VM.
 pub(super) const OS_TYPE: &str = "ovirt/os_type";
-pub(super) const TYPE: &str = "ovirt/type";
 pub(super) const MAX_MEMORY: &str = "ovirt/max_memory";
-pub(super) const TEMPLATE: &str = "ovirt/template";
+pub(in crate::resources) const TEMPLATE: &str = "ovirt/template";
 pub(super) const INSTANCE_TYPE: &str = "ovirt/instance_type";
-pub(super) const TIME_ZONE: &str = "ovirt/time_zone";
+/// The requested value. It applies while it yields the VM's CPU weight.
+pub(super) const CPU_SHARES: &str = "ovirt/cpu_shares";
+/// `host` or `none`. The guest sees the VM's id in either case.
+pub(super) const SERIAL_POLICY: &str = "ovirt/serial_policy";
+/// The requested guarantee in MiB of a VM without ballooning. It applies while Quorate guarantees all of its memory.
+pub(super) const GUARANTEE_WITHOUT_BALLOON: &str = "ovirt/guarantee_without_balloon";
 
-pub(super) const TYPES: &[(&str, &str)] =
-    &[("server", "server"), ("desktop", "desktop"), ("high_performance", "high_performance")];
+/// Guests of this type may have drivers from before virtio 1.0.
+pub(super) const I440FX: &str = "i440fx_sea_bios";
+/// The shares that correspond to the default weight.
+const DEFAULT_SHARES: u64 = 1024;
+const DEFAULT_WEIGHT: u64 = 100;
 /// With whether it is UEFI, and whether it has Secure Boot.
-pub(super) const FIRMWARE: &[(&str, (bool, bool))] =
-    &[("q35_sea_bios", (false, false)), ("q35_ovmf", (true, false)), ("q35_secure_boot", (true, true))];
+pub(super) const FIRMWARE: &[(&str, (bool, bool))] = &[
+    ("q35_sea_bios", (false, false)),
+    ("q35_ovmf", (true, false)),
+    ("q35_secure_boot", (true, true)),
+    (I440FX, (false, false)),
+];
 pub(super) const CPU_POLICIES: &[(&str, CpuPolicy)] =
     &[("none", CpuPolicy::Shared), ("dedicated", CpuPolicy::Dedicated), ("isolate_threads", CpuPolicy::IsolateThreads)];
 const CPU_MODES: &[(&str, CpuModel)] =
     &[("custom", CpuModel::Cluster), ("host_model", CpuModel::Cluster), ("host_passthrough", CpuModel::Host)];
-const UTC_NAMES: [&str; 5] = ["Etc/GMT", "Etc/UTC", "UTC", "GMT Standard Time", "Greenwich Standard Time"];
 
 pub(super) struct Settings {
     /// The fields of `/v1` that do not depend on the current definition.
@@ -36,6 +47,10 @@ pub(super) struct Settings {
     /// Sockets, cores and threads.
     topology: [Option<u32>; 3],
     cpu_model: Option<CpuModel>,
+    /// The inner `None` is the default.
+    cpu_weight: Option<Option<u32>>,
+    ballooning: Option<bool>,
+    placement: Placement,
     max_memory_bytes: Option<u64>,
     /// `next_run`: a running guest keeps its size.
     defer_resize: bool,
@@ -51,36 +66,73 @@ pub(super) struct Settings {
 /// oVirt counts memory in whole MiB too, and rounds down.
 fn mib(input: &Input, path: &str) -> Result<Option<u64>> {
     match input.number::<u64>(path)? {
+        // An engine returns this for a VM without a guarantee.
+        Some(0) if path != "memory" => Ok(Some(0)),
         Some(..MIB) => Err(input.invalid(path, "is in bytes, and less than 1 MiB")),
         bytes => Ok(bytes.map(|bytes| bytes / MIB)),
     }
 }
 
+fn cpu_weight(shares: u32) -> Option<u32> {
+    let weight = (u64::from(shares) * DEFAULT_WEIGHT / DEFAULT_SHARES).clamp(1, Cpu::MAX_WEIGHT.into());
+    (shares != 0).then_some(weight as u32)
+}
+
+pub(super) fn cpu_shares(vm: &Vm) -> u64 {
+    let requested = vm.annotation(CPU_SHARES).and_then(|text| text.parse::<u32>().ok());
+    let derived = vm.spec.cpu.weight.map_or(0, |weight| (u64::from(weight) * DEFAULT_SHARES).div_ceil(DEFAULT_WEIGHT));
+    requested.filter(|shares| cpu_weight(*shares) == vm.spec.cpu.weight).map_or(derived, u64::from)
+}
+
+/// `None` if the VM has ballooning.
+pub(super) fn guarantee_without_balloon(vm: &Vm) -> Option<u64> {
+    vm.annotation(GUARANTEE_WITHOUT_BALLOON)?
+        .parse()
+        .ok()
+        .filter(|_| vm.spec.guaranteed_memory_mib == vm.spec.memory_mib)
+}
+
+/// Returns the serial number, which is empty for the default, and the annotation of its policy.
+fn read_serial(input: &Input) -> Result<(Option<String>, Option<&'static str>)> {
+    let policy = input.choice("serial_number/policy", &["custom", "vm", "host", "none"].map(|name| (name, name)))?;
+    Ok(match (policy, input.word("serial_number/value")?) {
+        (Some("custom"), None) => return Err(input.missing("serial_number/value")),
+        (None | Some("custom"), value) => (value, None),
+        (Some(policy), _) => (Some(String::new()), Some(if policy == "vm" { "" } else { policy })),
+    })
+}
+
 impl Settings {
     pub(super) async fn read(call: &Call) -> Result<Settings> {
+        Settings::read_over(call, json!({})).await
+    }
+
+    /// What the request does not set comes from its instance type, and then from `defaults`.
+    pub(super) async fn read_over(call: &Call, defaults: Value) -> Result<Settings> {
         let (input, size) = (&call.input, call.referenced("instance_type", "instancetypes").await?.unwrap_or_default());
-        let count = |name| {
-            let path = format!("cpu/topology/{name}");
-            input.number(&path).map(|count| count.or(size.at(&path).as_u64().map(|count| count as u32)))
-        };
+        if !size.is_null() {
+            input.add_defaults(json!({"memory": size["memory"], "cpu": {"topology": size.at("cpu/topology")}}));
+            input.add_defaults(templates::settings(call, "instance_type", size.id()).await?);
+        }
+        input.add_defaults(defaults);
+        let count = |name| input.number(&format!("cpu/topology/{name}"));
         if input.peek("bios/type") == "cluster_default" {
             input.take("bios/type");
         }
+        let initialization = Initialization::read(input, "initialization")?;
+        let is_transitional = input.peek("bios/type").as_str().is_some_and(|it| it.trim().eq_ignore_ascii_case(I440FX));
         let (firmware, os) = (input.choice("bios/type", FIRMWARE)?, annotation(input, "os/type")?);
-        let time_zone = input.choice("time_zone/name", &UTC_NAMES.map(|name| (name, name)))?;
-        let serial = match input.choice("serial_number/policy", &[("custom", true), ("vm", false)])? {
-            Some(true) => Some(input.required("serial_number/value")?),
-            other => other.map(|_| String::new()),
-        };
+        let (time_zone, (serial, serial_policy)) = (time_zone::read(call)?, read_serial(input)?);
+        let (shares, offset) = (input.number::<u32>("cpu_shares")?, time_zone.as_ref().map(|it| it.1));
         // Without a stored guarantee, the element shows the memory. Sending that back must not make it explicit.
         input.part("memory_policy").drop_unchanged(&call.item["memory_policy"]);
         let spec = json!({
-            "memory_mib": mib(input, "memory")?.or(size["memory"].as_u64().map(|bytes| bytes / MIB)),
+            "memory_mib": mib(input, "memory")?, "virtio_transitional": firmware.map(|_| is_transitional),
             "guaranteed_memory_mib": mib(input, "memory_policy/guaranteed")?,
             "os": os.as_ref().map(|name| if name.to_lowercase().starts_with("windows") { "windows" } else { "other" }),
             "highly_available": input.flag("high_availability/enabled")?, "tpm": input.flag("tpm_enabled")?,
             "secure_boot": firmware.map(|it| it.1), "cpu_policy": input.choice("cpu_pinning_policy", CPU_POLICIES)?,
-            "clock_offset_minutes": time_zone.map(|_| 0), "clipboard": input.flag("display/copy_paste_enabled")?,
+            "clock_offset_minutes": offset, "clipboard": input.flag("display/copy_paste_enabled")?,
         });
         let metadata = json!({
             "description": input.text("description")?, "comment": input.text("comment")?,
@@ -88,13 +140,18 @@ impl Settings {
         });
         let max_memory_bytes = input.number::<u64>("memory_policy/max")?;
         let annotations = json!({
-            OS_TYPE: os, TYPE: input.choice("type", TYPES)?, TIME_ZONE: time_zone, INSTANCE_TYPE: size["id"],
+            OS_TYPE: os, INSTANCE_TYPE: size["id"], SERIAL_POLICY: serial_policy,
+            time_zone::NAME: time_zone.map(|it| it.0),
+            time_zone::OFFSET: offset.map(|minutes| if minutes == 0 { String::new() } else { minutes.to_string() }),
+            CPU_SHARES: shares.map(|shares| if shares == 0 { String::new() } else { shares.to_string() }),
             MAX_MEMORY: max_memory_bytes.map(|bytes| bytes.to_string()),
         });
-        let initialization = Initialization::read(input, "initialization")?;
         Ok(Settings {
             topology: [count("sockets")?, count("cores")?, count("threads")?],
             cpu_model: input.choice("cpu/mode", CPU_MODES)?,
+            cpu_weight: shares.map(cpu_weight),
+            ballooning: input.flag("memory_policy/ballooning")?,
+            placement: Placement::read(call).await?,
             is_uefi: firmware.map(|it| it.0),
             priority: input.number::<u8>("high_availability/priority")?.map(|priority| priority.max(1)),
             boot: boot::read(input, "os/boot")?,
@@ -113,6 +170,27 @@ impl Settings {
         self.spec["memory_mib"].as_u64()
     }
 
+    /// The fields for the request that copies a source with these annotations, whose guarantee may exceed the new size.
+    pub(super) fn size_of_copy(&self, inherited: &Annotations) -> Value {
+        let whole = self.memory_mib().filter(|_| inherited.contains_key(GUARANTEE_WITHOUT_BALLOON));
+        let guaranteed = whole.or(self.spec["guaranteed_memory_mib"].as_u64());
+        json!({"memory_mib": self.memory_mib(), "guaranteed_memory_mib": guaranteed})
+    }
+
+    /// The balloon leaves the guest its guarantee, so guaranteeing all memory turns ballooning off.
+    fn resolve_ballooning(&mut self, vm: &Vm) {
+        let held = guarantee_without_balloon(vm);
+        let (requested, memory_mib) =
+            (self.spec["guaranteed_memory_mib"].as_u64(), self.memory_mib().unwrap_or(vm.spec.memory_mib));
+        let guarantee = requested.or(held.map(|mib| mib.min(memory_mib)));
+        let (native, annotation) = match self.ballooning.unwrap_or(held.is_none()) {
+            true => (guarantee, vm.annotation(GUARANTEE_WITHOUT_BALLOON).map(|_| String::new())),
+            false => (Some(memory_mib), Some(guarantee.unwrap_or(vm.spec.guaranteed_memory_mib).to_string())),
+        };
+        (self.spec["guaranteed_memory_mib"], self.annotations[GUARANTEE_WITHOUT_BALLOON]) =
+            (json!(native), json!(annotation));
+    }
+
     /// Only the fields that change, because some of them need a role on the cluster.
     fn changed_spec(&self, vm: &Vm) -> Result<Value> {
         let (mut spec, current) = (self.spec.clone(), vm.spec.topology());
@@ -126,7 +204,8 @@ impl Settings {
         // A model that already has the requested mode stays.
         let is_host = |model| matches!(model, CpuModel::Host | CpuModel::HostNested);
         let model = self.cpu_model.filter(|it| is_host(*it) != is_host(vm.spec.cpu.model)).unwrap_or(vm.spec.cpu.model);
-        spec["cpu"] = json!(Cpu { model, topology: (!is_implied).then_some(topology), ..vm.spec.cpu });
+        let weight = self.cpu_weight.unwrap_or(vm.spec.cpu.weight);
+        spec["cpu"] = json!(Cpu { model, weight, topology: (!is_implied).then_some(topology), ..vm.spec.cpu });
         spec["vcpus"] = topology.vcpus().unwrap_or(u32::MAX).into();
         let new_firmware = self.is_uefi.filter(|it| *it != vm.spec.machine.has_variables());
         spec["machine"] = json!(new_firmware.map(|is_uefi| machine(is_uefi, vm.spec.machine.is_version_3())));
@@ -148,8 +227,10 @@ impl Settings {
             spec = spec.merged(initialization.spec(vm)?);
         }
         // `/v1` omits these at their defaults.
-        let defaults =
-            json!({"os": "other", "tpm": false, "secure_boot": false, "clock_offset_minutes": 0, "clipboard": false});
+        let defaults = json!({
+            "os": "other", "tpm": false, "secure_boot": false, "clock_offset_minutes": 0, "clipboard": false,
+            "virtio_transitional": false, "guaranteed_memory_mib": 0, "cpu_policy": CpuPolicy::Shared,
+        });
         let current = defaults.merged(json!(vm.spec));
         // Repeating a pending size applies it.
         let is_repeated =
@@ -162,8 +243,13 @@ impl Settings {
 
     pub(super) async fn apply(mut self, call: &Call, vm: &Vm, name: Option<String>) -> Result {
         self.annotations[DEFERRED] = json!(self.initialization.as_mut().and_then(|it| it.defer(vm)));
+        for (key, value) in self.initialization.iter().flat_map(|it| it.annotations(vm)) {
+            self.annotations[key] = value;
+        }
         let priority = self.priority.filter(|it| *it != vm.scheduling.priority);
-        let patch = json!({"name": name, "spec": self.changed_spec(vm)?, "scheduling": {"priority": priority}});
+        self.resolve_ballooning(vm);
+        let spec = self.changed_spec(vm)?.merged(json!({"migration": self.placement.policy(call, vm).await?}));
+        let patch = json!({"name": name, "spec": spec, "scheduling": {"priority": priority}});
         let metadata = vm.path() + "/metadata";
         if !is_blank(&patch) {
             if !is_blank(&self.metadata) {
@@ -175,6 +261,7 @@ impl Settings {
             };
             call.run_job(method, &path, body).await?;
         }
+        self.placement.apply(call, vm).await?;
         self.annotations[boot::KINDS] = json!(self.boot.map(|kinds| kinds.join(",")));
         annotate(call, &vm.id.to_string(), self.annotations).await?;
         // Last, because delete protection would keep a failed creation from being undone.
@@ -190,15 +277,14 @@ pub(super) fn machine(is_uefi: bool, is_version_3: bool) -> MachineType {
 pub(super) async fn update(call: Call) -> Result {
     // oVirt takes the parameter without a value as true.
     let defer_resize = call.input.text("?next_run")?.is_some_and(|it| it != "0" && !it.eq_ignore_ascii_case("false"));
-    // Read-only, and they may have changed since the client read the VM.
-    call.input.accept_hints(&["start_time", "next_run_configuration_exists", "fqdn", "guest_operating_system"]);
-    // Ansible and Foreman repeat what they created the VM from.
-    call.input.accept_hints(&["snapshots", "original_template"]);
+    // Ansible repeats what it created the VM from, and clients send back the OVF that `all_content` has added.
+    call.input.accept_hints(&["snapshots", "initialization/configuration"]);
     super::create::read_target_domain(&call).await?;
     call.require_unchanged("template", "templates").await?;
     call.input.part("os").drop_unchanged(&call.item["os"]);
     let (settings, name) = (Settings::read(&call).await?, call.input.word("name")?);
-    let vm = Vm::load(&call, call.item.id()).await?;
+    let quota = crate::resources::quotas::read(&call, "quota").await?;
+    let mut vm = Vm::load(&call, call.item.id()).await?;
     if let Some(name) = &name {
         super::require_distinct_name(&call, name, call.item.id()).await?;
     }
@@ -207,6 +293,12 @@ pub(super) async fn update(call: Call) -> Result {
     }
     if let Some(cluster) = call.referenced("cluster", "clusters").await?.filter(|it| it.key() != vm.cluster_name) {
         call.write("PUT", &(vm.path() + "/cluster"), json!({"cluster": cluster.key()})).await?;
+        placement::release(&call, &vm).await?;
+        vm = Vm::load(&call, call.item.id()).await?;
+    }
+    if let Some(quota) = quota {
+        crate::resources::quotas::assign(&call, hostd_api::project::ProjectObjectKind::Vm, call.item.id(), &quota)
+            .await?;
     }
     Settings { defer_resize, ..settings }.apply(&call, &vm, name).await
 }

@@ -15,6 +15,8 @@ const SCRIPTS: [&str; 2] = ["#!", "#cloud-boothook"];
 /// The first lines of the formats that must be the whole user data.
 const STANDALONE: [&str; 6] =
     ["#include", "#part-handler", "#cloud-config-", "## template:", "content-type:", "mime-version:"];
+/// The default user of Fedora CoreOS and RHCOS.
+const IGNITION_USER: &str = "core";
 /// The most lines of [`UserData::lines`].
 const LINES_MAX: usize = 5;
 
@@ -80,8 +82,11 @@ impl UserData {
 
     /// What does not change keeps the form in which it is stored.
     pub(super) fn write(&self, settings: &mut FirstBoot) -> Result {
+        if self.script.trim_start().starts_with('{') {
+            return self.write_ignition(settings);
+        }
         let current = UserData::of(settings);
-        if self.user_name != current.user_name || self.ssh_keys != current.ssh_keys {
+        if self.user_name != current.user_name || self.ssh_keys != current.ssh_keys || settings.is_ignition() {
             let is_account = !["", "root"].contains(&self.user_name.as_str()) && !self.ssh_keys.is_empty();
             settings.user =
                 is_account.then(|| FirstUser { name: self.user_name.clone(), ssh_keys: self.ssh_keys.clone() });
@@ -89,6 +94,18 @@ impl UserData {
         if *self != current {
             settings.user_data = self.document(settings.user.is_some())?;
         }
+        Ok(())
+    }
+
+    /// The host that builds the config drive merges the user into the config. Every new guest gets new host keys.
+    fn write_ignition(&self, settings: &mut FirstBoot) -> Result {
+        if !self.timezone.is_empty() {
+            return Err(Fault::bad_request("Ignition has no `timezone`; link /etc/localtime in `custom_script`"));
+        }
+        let name = if self.user_name.is_empty() { IGNITION_USER } else { &self.user_name }.to_owned();
+        let has_user = !self.user_name.is_empty() || !self.ssh_keys.is_empty();
+        settings.user = has_user.then(|| FirstUser { name, ssh_keys: self.ssh_keys.clone() });
+        settings.user_data = Some(self.script.trim_start().to_owned());
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! The elements of a VM.
 
+use hostd_api::project::ProjectObjectKind;
 use hostd_api::storage::{JobStatus, JobView};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -7,27 +8,18 @@ use statemachine::state::{CpuModel, OsKind, VmSpec};
 use statemachine::storage::JobKind;
 use statemachine::view::VmStatus;
 
-use super::settings::{CPU_POLICIES, FIRMWARE, INSTANCE_TYPE, MAX_MEMORY, OS_TYPE, TEMPLATE, TIME_ZONE, TYPE, TYPES};
-use super::{Vm, boot, initialization};
+use super::settings::{
+    self, CPU_POLICIES, FIRMWARE, I440FX, INSTANCE_TYPE, MAX_MEMORY, OS_TYPE, SERIAL_POLICY, TEMPLATE,
+};
+use super::{Vm, boot, initialization, placement, time_zone};
 use crate::Result;
 use crate::call::Call;
-use crate::resources::{MIB, ZERO_ID, data_centers, name_in, quotas};
+use crate::resources::{MIB, ZERO_ID, data_centers, name_in, pools, quotas};
 use crate::wire::{Tree, reference, time};
 
 pub(super) const STATUSES: &str = "up down paused suspended migrating unknown powering_up powering_down wait_for_launch \
                                    saving_state restoring_state image_locked reboot_in_progress \
                                    not_responding unassigned";
-
-pub(in crate::resources) fn constants() -> Value {
-    json!({
-        "stateless": false, "start_paused": false, "soundcard_enabled": false, "multi_queues_enabled": true,
-        "use_latest_template_version": false, "origin": "ovirt", "cpu_shares": 0, "cpu": {"architecture": "x86_64"},
-        "bios": {"boot_menu": {"enabled": false}}, "console": {"enabled": true}, "usb": {"enabled": false},
-        "display": {"type": "vnc", "monitors": 1, "smartcard_enabled": false, "allow_override": true},
-        "io": {"threads": 1}, "memory_policy": {"ballooning": true}, "placement_policy": {"affinity": "migratable"},
-        "rng_device": {"source": "urandom"}, "sso": {"methods": {}}, "virtio_scsi": {"enabled": true},
-    })
-}
 
 async fn status(call: &Call, vm: &Vm) -> Result<&'static str> {
     Ok(match vm.status {
@@ -63,23 +55,31 @@ fn definition(vm: &Vm) -> Value {
         true => (spec.max_memory_mib.max(spec.effective_max_memory_mib()) * MIB) as i64,
         false => vm.annotation(MAX_MEMORY).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0).max(memory as i64),
     };
-    let guaranteed = if spec.guaranteed_memory_mib == 0 { memory } else { spec.guaranteed_memory_mib * MIB };
+    let held = settings::guarantee_without_balloon(vm);
+    let guaranteed = Some(held.unwrap_or(spec.guaranteed_memory_mib)).filter(|mib| (1..=spec.memory_mib).contains(mib));
+    let firmware = name_in(FIRMWARE, (spec.machine.has_variables(), spec.secure_boot));
+    let policy = vm.annotation(SERIAL_POLICY).filter(|name| ["host", "none"].contains(name)).unwrap_or("vm");
+    let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     let is_passthrough = matches!(spec.cpu.model, CpuModel::Host | CpuModel::HostNested);
     let serial = Some(&spec.smbios.serial).filter(|serial| !serial.is_empty());
     json!({
-        "type": vm.annotation(TYPE).and_then(|name| name_in(TYPES, name)).unwrap_or("server"),
-        "memory": memory, "_memory_mib": spec.memory_mib, "memory_policy": {"guaranteed": guaranteed, "max": max},
+        "memory": memory, "_memory_mib": spec.memory_mib, "cpu_shares": settings::cpu_shares(vm),
+        "memory_policy": {
+            "guaranteed": guaranteed.map_or(memory, |mib| mib * MIB), "max": max, "ballooning": held.is_none(),
+        },
+        "sso": {"methods": {}},
         "cpu": {"topology": spec.topology(), "mode": is_passthrough.then_some("host_passthrough")},
         "cpu_pinning_policy": name_in(CPU_POLICIES, spec.cpu_policy),
         "os": {
             "type": os.unwrap_or(if is_windows { "windows_2022" } else { "other" }),
             "boot": {"devices": {"device": boot::shown(vm)}},
+            "kernel": given(&spec.kernel), "initrd": spec.initrd, "cmdline": given(&spec.cmdline),
         },
-        "bios": {"type": name_in(FIRMWARE, (spec.machine.has_variables(), spec.secure_boot))}, "tpm_enabled": spec.tpm,
+        "bios": {"type": if spec.virtio_transitional { Some(I440FX) } else { firmware }}, "tpm_enabled": spec.tpm,
         "high_availability": {"enabled": spec.highly_available, "priority": vm.scheduling.priority},
-        "time_zone": {"name": (spec.clock_offset_minutes == 0).then(|| vm.annotation(TIME_ZONE).unwrap_or("Etc/GMT"))},
-        "serial_number": {"policy": serial.map_or("vm", |_| "custom"), "value": serial},
-        "initialization": spec.first_boot.as_ref().map(initialization::render),
+        "time_zone": time_zone::render(vm),
+        "serial_number": {"policy": serial.map_or(policy, |_| "custom"), "value": serial},
+        "initialization": initialization::render(vm),
     })
 }
 
@@ -87,6 +87,7 @@ fn runtime(call: &Call, vm: &Vm) -> Value {
     let guest = vm.guest.clone().unwrap_or_default();
     let reported = guest.interfaces.iter().flat_map(|it| &it.addresses).map(|it| it.addr());
     let addresses: Vec<_> = reported.chain(vm.addresses.iter().map(|it| it.ip.into())).collect();
+    let last_start = vm.started.or(vm.created).unwrap_or(Timestamp::UNIX_EPOCH);
     let has_screen = vm.spec.machine.has_firmware();
     let vnc = call.environment.vnc.as_ref().filter(|_| has_screen && vm.host.is_some());
     let pause = vm.disk_fault.as_ref().map_or("noerr", |fault| if fault.no_space { "enospc" } else { "eio" });
@@ -101,8 +102,12 @@ fn runtime(call: &Call, vm: &Vm) -> Value {
         "status_detail": (vm.status == VmStatus::Paused).then_some(pause), "run_once": vm.run_once.is_some(),
         "host": vm.host.map(|id| call.host_reference(id)), "_host": vm.host_name,
         "start_time": vm.started.filter(|_| vm.host.is_some()).map(time),
+        // The state has the time of the last start only. Clients compare this value to detect a run.
+        "stop_time": (vm.status == VmStatus::Down).then(|| time(last_start)),
         "next_run_configuration_exists": vm.spec_pending,
-        "display": {"address": vnc.map(|it| &it.0), "port": vnc.map(|it| it.1), "copy_paste_enabled": vm.spec.clipboard},
+        "display": {
+            "address": vnc.map(|it| &it.0), "port": vnc.map(|it| it.1), "copy_paste_enabled": vm.spec.clipboard,
+        },
         "_has_screen": has_screen,
         "fqdn": guest.hostname, "guest_operating_system": system, "_addresses": addresses,
     })
@@ -110,7 +115,10 @@ fn runtime(call: &Call, vm: &Vm) -> Value {
 
 pub(super) async fn render(call: &Call, vm: &Vm) -> Result<Value> {
     let (status, templates) = (status(call, vm).await?, call.all("templates").await?);
-    let template = vm.annotation(TEMPLATE).and_then(|id| templates.get(id)).or(templates.get(ZERO_ID));
+    let (pool, quota) =
+        (pools::of_vm(call, &vm.name).await?, quotas::of(call, ProjectObjectKind::Vm, &vm.id.to_string()).await?);
+    let template = pool.as_ref().and_then(|it| it["_template"].as_str()).or(vm.annotation(TEMPLATE));
+    let template = template.and_then(|id| templates.get(id)).or(templates.get(ZERO_ID));
     let instance_type = match vm.annotation(INSTANCE_TYPE) {
         Some(id) => call.all("instancetypes").await?.contains_key(id).then(|| reference("instancetypes", id)),
         None => None,
@@ -123,8 +131,11 @@ pub(super) async fn render(call: &Call, vm: &Vm) -> Result<Value> {
         "creation_time": time(vm.created.unwrap_or(Timestamp::UNIX_EPOCH)),
         "cluster": call.cluster_reference(vm.cluster), "_cluster": vm.cluster_name, "_data_center": data_center,
         "template": template.map(|it| reference("templates", it.id())), "_template": template.map(|it| &it["name"]),
-        "quota": {"id": quotas::id_of_cluster(call.cluster_reference(vm.cluster).id())},
+        "quota": quota.unwrap_or(json!({"id": quotas::id_of_cluster(call.cluster_reference(vm.cluster).id())})),
+        "vm_pool": pool,
+        "original_template": template.map(|it| reference("templates", it.id())), "_annotations": vm.annotations,
+        "cpu_profile": reference("cpuprofiles", call.cluster_reference(vm.cluster).id()),
         "instance_type": instance_type, "_tags": vm.metadata.tags, "_labels": vm.scheduling.labels,
     });
-    Ok(identity.merged(definition(vm)).merged(runtime(call, vm)))
+    Ok(identity.merged(definition(vm)).merged(runtime(call, vm)).merged(placement::render(call, vm).await?))
 }

@@ -1,0 +1,152 @@
+//! oVirt's permits, and the permissions of Quorate's custom roles that they add up to.
+
+use std::collections::BTreeSet;
+
+use hostd_api::role::ScopeKind;
+use serde_json::{Value, json};
+use statemachine::state::Permission;
+
+use crate::wire::Tree;
+
+pub(super) type Permits = BTreeSet<u16>;
+
+pub(super) const LOGIN: u16 = 1300;
+/// `ID:NAME`, with `!` for an administrative permit.
+const NAMES: &str = "1:create_vm 2:delete_vm 3:edit_vm_properties 5:change_vm_cd 6:migrate_vm 7:connect_to_vm \
+    8!import_export_vm 9:configure_vm_network 10:configure_vm_storage 11:move_vm 12:manipulate_vm_snapshots \
+    13:reconnect_to_vm 14!change_vm_custom_properties 15!edit_admin_vm_properties 16:create_instance 17:reboot_vm \
+    18:stop_vm 19:shut_down_vm 21:hibernate_vm 22:run_vm 23:reset_vm 100!create_host 101!edit_host_configuration \
+    102!delete_host 103!manipulate_host 104!configure_host_network 200:create_template 201:edit_template_properties \
+    202:delete_template 203:copy_template 204:configure_template_network 205!edit_admin_template_properties \
+    300:create_vm_pool 301:edit_vm_pool_configuration 302:delete_vm_pool 303:vm_pool_basic_operations \
+    400!create_cluster 401!edit_cluster_configuration 402!delete_cluster 403!configure_cluster_network \
+    404!assign_cluster_network 500!manipulate_users 501!manipulate_roles 502:manipulate_permissions \
+    503:add_users_and_groups_from_directory 504:edit_profile 600!create_storage_domain \
+    601!edit_storage_domain_configuration 602!delete_storage_domain 603!manipulate_storage_domain \
+    700!create_storage_pool 701!delete_storage_pool 702!edit_storage_pool_configuration \
+    703!configure_storage_pool_network 704!create_storage_pool_network 705!delete_storage_pool_network \
+    800!configure_engine 900!configure_quota 901:consume_quota 1000!create_gluster_volume \
+    1001!manipulate_gluster_volume 1002!delete_gluster_volume 1003!manipulate_gluster_hook \
+    1004!manipulate_gluster_service 1100:create_disk 1101:attach_disk 1102:edit_disk_properties \
+    1103:configure_disk_storage 1104:delete_disk 1105!configure_scsi_generic_io 1106:access_image_storage \
+    1107:disk_live_storage_migration 1108:sparsify_disk 1109!reduce_disk 1110!backup_disk \
+    1203!configure_network_vnic_profile 1204!create_network_vnic_profile 1205!delete_network_vnic_profile 1300:login \
+    1301!tag_management 1302!bookmark_management 1303!event_notification_management 1304!audit_log_management \
+    1400!inject_external_events 1500!inject_external_tasks 1550!manipulate_affinity_groups \
+    1560!configure_storage_disk_profile 1561!create_storage_disk_profile 1562!delete_storage_disk_profile \
+    1563:attach_disk_profile 1660!create_mac_pool 1661!edit_mac_pool 1662!delete_mac_pool 1663!configure_mac_pool \
+    1664:connect_to_serial_console 1665!delete_cpu_profile 1666!update_cpu_profile 1667!create_cpu_profile \
+    1668!assign_cpu_profile";
+/// Quorate requires no permission for signing in, or for using a quota, a profile or a MAC pool.
+const UNRESTRICTED: [u16; 5] = [LOGIN, 901, 1563, 1663, 1668];
+/// A permission, the permits of everything that it allows, and narrower permits that it then covers too.
+const PERMISSIONS: [(Permission, &[u16], &[u16]); 11] = [
+    (Permission::VmPower, &[17, 18, 19, 21, 22], &[23]),
+    (Permission::VmMigrate, &[6], &[]),
+    (Permission::VmConsole, &[7, 1664], &[13]),
+    (Permission::VmSnapshot, &[12], &[]),
+    (Permission::VmEdit, &[3, 5, 9, 10, 22, 1101], &[]),
+    (Permission::VmCreate, &[1], &[16]),
+    (Permission::VmDelete, &[2], &[]),
+    (Permission::DiskManage, &[1100, 1102, 1104], &[]),
+    (Permission::TemplateManage, &[200, 202], &[]),
+    (Permission::HostMaintenance, &[103], &[]),
+    (Permission::HostPower, &[103], &[]),
+];
+
+fn table() -> impl Iterator<Item = (u16, &'static str, bool)> {
+    NAMES.split(' ').filter_map(|entry| {
+        let (id, name) = entry.split_once([':', '!'])?;
+        Some((id.parse().ok()?, name, entry.contains('!')))
+    })
+}
+
+pub(super) fn render(permits: &Permits) -> Vec<Value> {
+    let known = table().filter(|(id, ..)| permits.contains(id));
+    known.map(|(id, name, is_admin)| json!({"id": id.to_string(), "name": name, "administrative": is_admin})).collect()
+}
+
+pub(super) fn all() -> Vec<Value> {
+    render(&table().map(|(id, ..)| id).collect())
+}
+
+/// Reads ids and ranges such as `1-3 7`.
+pub(super) fn parse(text: &str) -> Permits {
+    let ranges = text.split(' ').filter_map(|word| {
+        let (first, last) = word.split_once('-').unwrap_or((word, word));
+        Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
+    });
+    let ranges: Vec<_> = ranges.collect();
+    table().map(|(id, ..)| id).filter(|id| ranges.iter().any(|range| range.contains(id))).collect()
+}
+
+/// The permit that an element names by id or name.
+pub(super) fn find(permit: &Value) -> Option<u16> {
+    let found = match permit["id"].scalar() {
+        Some(wanted) => table().find(|(id, ..)| id.to_string() == wanted),
+        None => table().find(|(_, name, _)| name.eq_ignore_ascii_case(permit.text("name"))),
+    };
+    found.map(|(id, ..)| id)
+}
+
+/// The permissions that allow nothing beyond the permits.
+pub(super) fn permissions(permits: &Permits) -> BTreeSet<Permission> {
+    PERMISSIONS.iter().filter(|(_, needed, _)| needed.iter().all(|id| permits.contains(id))).map(|it| it.0).collect()
+}
+
+/// The fewest permits that give the permissions.
+pub(super) fn of_permissions(permissions: &BTreeSet<Permission>) -> Permits {
+    let rows = PERMISSIONS.iter().filter(|(permission, ..)| permissions.contains(permission));
+    rows.flat_map(|(_, needed, _)| *needed).copied().chain([LOGIN]).collect()
+}
+
+/// Names the permits that have no effect on an object, each with those that it needs besides. `None` if there are none.
+pub(super) fn without_effect(permits: &Permits, scope: ScopeKind) -> Option<String> {
+    let applies = |permission: &Permission| match permission {
+        Permission::TemplateManage | Permission::HostMaintenance | Permission::HostPower => scope == ScopeKind::Site,
+        Permission::VmCreate | Permission::DiskManage => scope != ScopeKind::Vm,
+        _ => true,
+    };
+    let (granted, name) = (permissions(permits), |id: &u16| table().find(|it| it.0 == *id).map_or("", |it| it.1));
+    // In oVirt too, a permit for hosts or clusters does nothing on a VM.
+    let matters = |id: &u16| scope != ScopeKind::Vm || matches!(id, 1..=15 | 17..=23 | 502 | 1101..=1110 | 1664);
+    let lost = permits.iter().filter(|id| matters(id) && !UNRESTRICTED.contains(id)).filter_map(|id| {
+        let mut rows = PERMISSIONS.iter().filter(|it| applies(&it.0) && (it.1.contains(id) || it.2.contains(id)));
+        if rows.clone().any(|it| granted.contains(&it.0)) {
+            return None;
+        }
+        let missing = rows.next().into_iter().flat_map(|it| it.1).filter(|id| !permits.contains(id));
+        Some(match missing.map(name).collect::<Vec<_>>().join(" and ") {
+            missing if missing.is_empty() => name(id).to_owned(),
+            missing => format!("{} (needs {missing})", name(id)),
+        })
+    });
+    Some(lost.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_permission_needs_the_permits_of_all_that_it_allows() {
+        let of = |names: &str| names.split(' ').map(|name| find(&json!({"name": name})).unwrap()).collect::<Permits>();
+        let start = of("login run_vm reboot_vm shut_down_vm hibernate_vm");
+        assert!(permissions(&start).is_empty());
+        assert!(without_effect(&start, ScopeKind::Vm).unwrap().contains("run_vm (needs stop_vm)"));
+        let power = &start | &of("stop_vm reset_vm manipulate_host");
+        assert_eq!(
+            permissions(&power),
+            [Permission::VmPower, Permission::HostMaintenance, Permission::HostPower].into()
+        );
+        let lost = [ScopeKind::Site, ScopeKind::Cluster, ScopeKind::Vm].map(|scope| without_effect(&power, scope));
+        assert_eq!(lost, [None, Some("manipulate_host".to_owned()), None]);
+    }
+
+    #[test]
+    fn the_longest_list_of_lost_permits_fits_into_an_event() {
+        assert_eq!(all().len(), NAMES.split(' ').count());
+        let worst = &parse("1-2000") - &parse("1 7 17 103 200 1100 1101");
+        assert!(without_effect(&worst, ScopeKind::Site).unwrap().len() < 3500);
+    }
+}

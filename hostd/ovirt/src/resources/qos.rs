@@ -1,0 +1,107 @@
+//! QoS entries. The average rates of a network QoS limit the NICs of the vNIC profiles that have it, and a storage QoS
+//! limits the disks of its disk profiles. All other values are only stored.
+
+use serde_json::{Value, json};
+use statemachine::state::NicPolicy;
+
+use super::{disk_profiles, records, vnic_profiles};
+use crate::call::Call;
+use crate::collection::Collection;
+use crate::wire::{Tree, reference};
+use crate::{Fault, Result};
+
+pub(super) const KIND: &str = "qos";
+/// Each type with its limits.
+const TYPES: [(&str, &str); 4] = [
+    ("network", "inbound_average inbound_peak inbound_burst outbound_average outbound_peak outbound_burst"),
+    ("storage", "max_iops max_read_iops max_write_iops max_throughput max_read_throughput max_write_throughput"),
+    ("hostnetwork", "outbound_average_linkshare outbound_average_upperlimit outbound_average_realtime"),
+    ("cpu", "cpu_limit"),
+];
+const KBPS_PER_MBPS: u32 = 1000;
+
+pub(super) fn collections() -> Vec<Collection> {
+    let list = |call: Call| async move {
+        let own = records::list(&call, KIND).await?.into_iter().filter(|it| it["_data_center"] == call.parent.id());
+        Ok(own.map(|it| it.merged(json!({"data_center": reference("datacenters", call.parent.id())}))).collect())
+    };
+    let entries = Collection::new("datacenters/*/qoss", KIND, list)
+        .on_add(write)
+        .on_update(|call: Call| async move { write(call).await.map(drop) })
+        .on_remove(remove);
+    vec![entries]
+}
+
+/// The entries of all data centers, whoever calls, because they limit the NICs of all users.
+pub(super) async fn all(call: &Call) -> Result<Vec<Value>> {
+    Ok(records::among(&*call.object_annotations().await?, KIND))
+}
+
+pub(super) fn reference_to(qos: &Value) -> Value {
+    reference(&format!("datacenters/{}/qoss", qos.text("_data_center")), qos.id())
+}
+
+/// The rates to and from a guest in kbit/s, where 0 is unlimited.
+pub(super) fn rates_kbps(qos: &Value) -> [u32; 2] {
+    ["inbound_average", "outbound_average"]
+        .map(|name| u32::try_from(qos[name].as_u64().unwrap_or(0)).unwrap_or(u32::MAX).saturating_mul(KBPS_PER_MBPS))
+}
+
+/// Consumes a reference to a QoS of the type `kind`. An empty element gives `null`.
+pub(super) async fn chosen(call: &Call, path: &str, kind: &str) -> Result<Option<Value>> {
+    let given = call.input.take(path);
+    let member = if given.id().is_empty() { "name" } else { "id" };
+    if given.text(member).is_empty() {
+        return Ok((!given.is_null()).then_some(Value::Null));
+    }
+    let mut found = all(call).await?;
+    found.retain(|it| it["type"] == kind && it[member] == given[member]);
+    match found.pop() {
+        Some(qos) if found.is_empty() => Ok(Some(qos)),
+        _ => Err(call.input.invalid(path, &format!("must refer to exactly one QoS of the type `{kind}`; use its id"))),
+    }
+}
+
+async fn write(call: Call) -> Result<String> {
+    call.referenced("data_center", "datacenters").await?;
+    let known = TYPES.into_iter().find(|(name, _)| call.item["type"] == *name);
+    let given = call.input.choice("type", &TYPES.map(|it| (it.0, it)))?;
+    let (kind, limits) = given.or(known).ok_or_else(|| call.input.missing("type"))?;
+    if known.is_some_and(|(known, _)| known != kind) {
+        return Err(call.input.invalid("type", "cannot be changed; create another QoS"));
+    }
+    let mut record = json!({"name": records::name(&call).await?, "type": kind, "_data_center": call.parent.id()});
+    for name in limits.split(' ') {
+        let max = match name {
+            "inbound_average" | "outbound_average" => NicPolicy::RATES_KBPS.end() / KBPS_PER_MBPS,
+            "cpu_limit" => 100,
+            _ => i32::MAX.unsigned_abs(),
+        };
+        record[name] = match call.input.number::<u32>(name)? {
+            Some(value) if value > max => return Err(call.input.invalid(name, &format!("must be at most {max}"))),
+            Some(value) => value.into(),
+            None => call.item[name].clone(),
+        };
+    }
+    disk_profiles::check_qos_change(&call, &record).await?;
+    let id = records::id(&call);
+    // The record is written last, so that a repeated request completes a failed one.
+    for profile in profiles_with(&call, &id).await? {
+        vnic_profiles::limit_nics(&call, &profile, rates_kbps(&record)).await?;
+    }
+    records::write(&call, KIND, &id, &record).await.map(|()| id)
+}
+
+async fn profiles_with(call: &Call, id: &str) -> Result<Vec<Value>> {
+    call.all_where("vnicprofiles", |it| it["qos"].id() == id).await
+}
+
+async fn remove(call: Call) -> Result {
+    let id = call.item.id();
+    if let Some(profile) = [profiles_with(&call, id).await?, disk_profiles::with_qos(&call, id).await?].concat().first()
+    {
+        let (qos, profile) = (call.item.text("name"), profile.text("name"));
+        return Err(Fault::conflict(format!("the profile {profile} has the QoS {qos}; remove it there first")));
+    }
+    records::remove(&call, KIND, call.item.id()).await
+}

@@ -1,0 +1,178 @@
+//! Roles and their permits. A custom role keeps all its permits, and has the permissions that they add up to.
+
+use std::collections::BTreeSet;
+
+use hostd_api::role::{CustomRoleView, ScopeKind};
+use serde_json::{Value, json};
+use statemachine::state::Permission;
+
+use super::built_in_roles::BuiltInRole;
+use super::catalogs::named;
+use super::permits::{self, Permits};
+use super::{external_events, memberships};
+use crate::call::Call;
+use crate::collection::Collection;
+use crate::site::encoded;
+use crate::stored::own_key;
+use crate::wire::Tree;
+use crate::{Fault, Result};
+
+const TYPE: &str = "role";
+/// The annotation with the ids of a role's permits. It starts with 0, so that it is never empty.
+const PERMITS: &str = "permit_ids";
+
+pub(super) fn collections() -> Vec<Collection> {
+    let roles =
+        Collection::new("roles", "role", list).on_add(add).on_update(update).on_remove(|call: Call| async move {
+            require_custom(&call.item)?;
+            call.delete(&path(call.item.key())).await
+        });
+    let own = |call: Call| async move {
+        let role = json!({"role": {"id": call.parent["id"], "href": call.parent["href"]}});
+        Ok(permits::render(&permits_of(&call.parent)).into_iter().map(|it| it.merged(role.clone())).collect())
+    };
+    let permits = Collection::new("roles/*/permits", "permit", own).on_add(add_permit).on_remove(remove_permit);
+    vec![roles, permits]
+}
+
+fn path(name: &str) -> String {
+    format!("custom-roles/{}", encoded(name))
+}
+
+pub(super) fn permits_of(role: &Value) -> Permits {
+    serde_json::from_value(role["_permits"].clone()).unwrap_or_default()
+}
+
+async fn list(call: Call) -> Result<Vec<Value>> {
+    let (custom, annotations) =
+        (call.read_list::<CustomRoleView>("custom-roles").await?, call.site_annotations().await?);
+    let custom = custom.iter().filter(|it| !stands_for_built_in(it)).map(|it| {
+        let (own, derived) = (named("roles", &it.name), permits::of_permissions(&it.permissions));
+        // `quorate role custom set` may have changed the role since.
+        let is_current = |kept: &Permits| permits::of_permissions(&permits::permissions(kept)) == derived;
+        let kept = annotations.get(&own_key(TYPE, own.id(), PERMITS)).map(|ids| permits::parse(ids)).filter(is_current);
+        own.merged(json!({
+            "name": it.name, "_key": it.name, "description": it.description, "mutable": true,
+            "_permits": kept.unwrap_or(derived), "_permissions": it.permissions,
+        }))
+    });
+    let built_in = BuiltInRole::all().map(|it| {
+        json!({
+            "id": it.id, "name": it.name, "description": it.description(), "mutable": false,
+            "administrative": it.is_administrative, "_permits": it.permits(),
+        })
+    });
+    Ok(built_in.chain(custom).collect())
+}
+
+fn stands_for_built_in(role: &CustomRoleView) -> bool {
+    BuiltInRole::named(&role.name).is_some_and(|it| permits::permissions(&it.permits()) == role.permissions)
+}
+
+/// Whether this custom role of Quorate is what a predefined role of oVirt has become.
+pub(super) async fn is_built_in(call: &Call, name: &str) -> Result<bool> {
+    Ok(call
+        .read_list("custom-roles")
+        .await?
+        .iter()
+        .any(|it: &CustomRoleView| it.name == name && stands_for_built_in(it)))
+}
+
+/// Creates the custom role that a predefined role of oVirt becomes.
+pub(super) async fn define_built_in(call: &Call, role: BuiltInRole) -> Result {
+    let name = role.name.to_lowercase();
+    match call.read_list::<CustomRoleView>("custom-roles").await?.iter().find(|it| it.name == name) {
+        Some(known) if stands_for_built_in(known) => Ok(()),
+        Some(_) => Err(Fault::conflict(format!(
+            "custom role {name} differs from oVirt's {}; delete it, or grant it by id",
+            role.name
+        ))),
+        None => {
+            let description = format!("oVirt's role {}", role.name);
+            call.post(
+                &path(&name),
+                json!({"description": description, "permissions": permits::permissions(&role.permits())}),
+            )
+            .await
+        }
+    }
+}
+
+fn require_custom(role: &Value) -> Result {
+    match role["mutable"] == true {
+        true => Ok(()),
+        false => Err(Fault::conflict(format!("role {} is predefined; create a custom role", role.text("name")))),
+    }
+}
+
+fn read_permit(call: &Call, path: &str, permit: &Value) -> Result<u16> {
+    permits::find(permit)
+        .ok_or_else(|| call.input.invalid(path, "is not a permit; see the permits of the role SuperUser"))
+}
+
+fn read_permits(call: &Call) -> Result<Option<Permits>> {
+    if !memberships::has_list(call, "permits", "permit") {
+        return Ok(None);
+    }
+    let listed = call.input.take("permits/permit");
+    memberships::finish_list(call, "permits", "permit")?;
+    listed.elements().iter().map(|it| read_permit(call, "permits/permit", it)).collect::<Result<_>>().map(Some)
+}
+
+/// Permissions that have no permit, such as `vm.agent`, stay as they are.
+async fn set_permits(call: &Call, role: &Value, wanted: Permits) -> Result {
+    require_custom(role)?;
+    let (before, now) = (permits_of(role), permits::permissions(&wanted));
+    let native: BTreeSet<Permission> = serde_json::from_value(role["_permissions"].clone()).unwrap_or_default();
+    let had = permits::permissions(&before);
+    let permissions = &(&native - &(&had - &now)) | &(&now - &had);
+    call.write("PATCH", &path(role.key()), json!({"permissions": permissions})).await?;
+    let ids = wanted.iter().fold("0".to_owned(), |all, id| format!("{all} {id}"));
+    call.annotate_site(json!({own_key(TYPE, role.id(), PERMITS): ids})).await?;
+    match permits::without_effect(&wanted, ScopeKind::Site) {
+        Some(lost) if Some(&lost) != permits::without_effect(&before, ScopeKind::Site).as_ref() => {
+            external_events::warn(call, format!("These permits of role {} have no effect: {lost}", role.key())).await
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn add(call: Call) -> Result<String> {
+    let name = call.input.required("name")?.to_lowercase();
+    let key = statemachine::names::vm(&name).map_err(|why| call.input.invalid("name", &why))?;
+    if BuiltInRole::named(&key).is_some() {
+        return Err(Fault::conflict(format!("role {key} is predefined; choose another name")));
+    }
+    let (wanted, description) = (read_permits(&call)?.unwrap_or_default(), call.input.text("description")?);
+    // Quorate creates no role without a permission. No user has the role yet.
+    let first = BTreeSet::from([Permission::VmMigrate]);
+    call.post(&path(&key), json!({"description": description, "permissions": first})).await?;
+    let role =
+        json!({"_key": key, "mutable": true, "_permissions": first, "_permits": permits::of_permissions(&first)});
+    let role = named("roles", &key).merged(role);
+    match set_permits(&call, &role, wanted).await {
+        Ok(()) => Ok(role.id().to_owned()),
+        Err(fault) => Err(call.undo_creation(&path(&key), fault).await),
+    }
+}
+
+async fn update(call: Call) -> Result {
+    require_custom(&call.item)?;
+    let (wanted, description) = (read_permits(&call)?, call.input.text("description")?);
+    call.patch(&path(call.item.key()), json!({"description": description})).await?;
+    match wanted {
+        Some(wanted) => set_permits(&call, &call.item, wanted).await,
+        None => Ok(()),
+    }
+}
+
+async fn add_permit(call: Call) -> Result<String> {
+    let id = read_permit(&call, "id", &json!({"id": call.input.word("id")?, "name": call.input.word("name")?}))?;
+    set_permits(&call, &call.parent, &permits_of(&call.parent) | &[id].into()).await.map(|()| id.to_string())
+}
+
+async fn remove_permit(call: Call) -> Result {
+    let mut wanted = permits_of(&call.parent);
+    wanted.retain(|id| id.to_string() != call.item.id());
+    set_permits(&call, &call.parent, wanted).await
+}

@@ -1,0 +1,150 @@
+//! The element `initialization/nic_configurations`, as the interfaces of the cloud-init settings.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use serde_json::{Value, json};
+use statemachine::state::Interface;
+
+use super::{Vm, nics};
+use crate::input::Input;
+use crate::{Fault, Result};
+
+const DHCP: &str = "dhcp";
+
+#[derive(Clone, Copy)]
+enum Protocol {
+    Static,
+    /// With the values for [`Interface::addresses`].
+    Automatic(&'static [&'static str]),
+    Off,
+}
+
+const IPV4: &[(&str, Protocol)] =
+    &[("static", Protocol::Static), ("none", Protocol::Off), ("dhcp", Protocol::Automatic(&[DHCP]))];
+const IPV6: &[(&str, Protocol)] = &[
+    ("static", Protocol::Static),
+    ("none", Protocol::Off),
+    ("dhcp", Protocol::Automatic(&[Interface::DHCP6])),
+    ("autoconf", Protocol::Automatic(&[Interface::SLAAC])),
+    ("poly_dhcp_autoconf", Protocol::Automatic(&[Interface::DHCP6, Interface::SLAAC])),
+];
+
+/// The interfaces have the guest's names. `None` if the element is absent.
+pub(super) fn read(initialization: &Input) -> Result<Option<Vec<Interface>>> {
+    let mut all = initialization.has("nic_configurations").then(Vec::new);
+    let paths = initialization.each("nic_configurations/nic_configuration");
+    for path in &paths {
+        all.get_or_insert_default().extend(read_one(&initialization.part(path))?);
+    }
+    let list = initialization.peek("nic_configurations");
+    let is_consumed = |(name, _): (&String, &Value)| name == "nic_configuration" && paths.is_empty();
+    if list.as_object().map_or(list.as_str().is_some_and(|it| it.trim().is_empty()), |it| it.iter().all(is_consumed)) {
+        initialization.accept_hints(&["nic_configurations"]);
+    }
+    Ok(all)
+}
+
+/// One interface for each IP version that is configured.
+fn read_one(configuration: &Input) -> Result<Vec<Interface>> {
+    let (nic, mut all) = (configuration.required("name")?, Vec::new());
+    for (element, ip, protocols) in [("boot_protocol", "ip", IPV4), ("ipv6_boot_protocol", "ipv6", IPV6)] {
+        let ip = configuration.part(ip);
+        ip.accept_hints(&["version"]);
+        let has_address = ip.peek("address").as_str().is_some_and(|text| !text.trim().is_empty());
+        let implied = if has_address { Protocol::Static } else { Protocol::Off };
+        let (addresses, gateway) = match configuration.choice(element, protocols)?.unwrap_or(implied) {
+            Protocol::Static => (vec![read_network(&ip)?.to_string()], ip.word("gateway")?),
+            Protocol::Automatic(methods) => (methods.iter().map(|it| (*it).to_owned()).collect(), None),
+            Protocol::Off => (Vec::new(), None),
+        };
+        // As in oVirt, they count only for `static`.
+        ip.accept_hints(&["address", "netmask", "gateway"]);
+        if !addresses.is_empty() {
+            all.push(Interface { nic: nic.clone(), addresses, gateway });
+        }
+    }
+    if configuration.flag("on_boot")? == Some(false) && !all.is_empty() {
+        let why = "cannot be false, because cloud-init activates every NIC that it configures; omit the NIC";
+        return Err(configuration.invalid("on_boot", why));
+    }
+    Ok(all)
+}
+
+fn read_network(ip: &Input) -> Result<IpNet> {
+    let address: IpAddr = ip.parsed("address", "an IP address")?.ok_or_else(|| ip.missing("address"))?;
+    let mask = ip.required("netmask")?;
+    let by_mask = mask.parse().ok().and_then(|mask| IpNet::with_netmask(address, mask).ok());
+    let network = by_mask.or_else(|| IpNet::new(address, mask.parse().ok()?).ok());
+    network.ok_or_else(|| ip.invalid("netmask", "must be a netmask or a prefix length"))
+}
+
+/// Replaces the guest's names with the IDs of the VM's NICs.
+pub(super) fn with_nic_ids(vm: &Vm, mut interfaces: Vec<Interface>) -> Result<Vec<Interface>> {
+    let nics = &vm.spec.nics;
+    let is_single = nics.len() == 1 && interfaces.windows(2).all(|pair| pair[0].nic == pair[1].nic);
+    for interface in &mut interfaces {
+        let by_name = nics.iter().find(|nic| nics::name(vm, nic) == interface.nic);
+        let position = interface.nic.strip_prefix("eth").and_then(|it| it.parse().ok()).or(is_single.then_some(0));
+        let why = "the element `nic_configuration/name` matches no NIC of the VM; use the NIC's name, or eth0 for \
+                   the first";
+        interface.nic = by_name.or_else(|| nics.get(position?)).ok_or_else(|| Fault::bad_request(why))?.id.clone();
+    }
+    Ok(interfaces)
+}
+
+/// The reverse of [`with_nic_ids`]. Clients mostly use the names from `eth0`, unless the NICs have such names.
+pub(super) fn with_guest_names(vm: &Vm, mut interfaces: Vec<Interface>) -> Vec<Interface> {
+    let nics = &vm.spec.nics;
+    let has_such_names = nics.iter().any(|nic| nics::name(vm, nic).starts_with("eth"));
+    for interface in &mut interfaces {
+        if let Some(index) = nics.iter().position(|nic| nic.id == interface.nic) {
+            interface.nic = if has_such_names { nics::name(vm, &nics[index]).into() } else { format!("eth{index}") };
+        }
+    }
+    interfaces
+}
+
+/// oVirt has one protocol and one address for each IP version, so a NIC with more shows its first static address.
+pub(super) fn render(interfaces: &[Interface]) -> Value {
+    let mut names: Vec<&str> = Vec::new();
+    for interface in interfaces {
+        if !names.contains(&interface.nic.as_str()) {
+            names.push(&interface.nic);
+        }
+    }
+    let of_nic = |name: &str| render_one(name, &interfaces.iter().filter(|it| it.nic == name).collect::<Vec<_>>());
+    match names.is_empty() {
+        true => Value::Null,
+        false => json!({"nic_configuration": names.into_iter().map(of_nic).collect::<Vec<_>>()}),
+    }
+}
+
+fn render_one(name: &str, entries: &[&Interface]) -> Value {
+    let addresses = || entries.iter().flat_map(|entry| &entry.addresses);
+    let has = |method: &str| addresses().any(|address| address == method);
+    let ip = |is_ipv4: bool| {
+        let network =
+            addresses().filter_map(|it| it.parse::<IpNet>().ok()).find(|it| it.addr().is_ipv4() == is_ipv4)?;
+        let gateway = entries.iter().filter_map(|it| it.gateway.as_ref()).find(|it| it.contains(':') != is_ipv4);
+        let netmask = if is_ipv4 { network.netmask().to_string() } else { network.prefix_len().to_string() };
+        Some(json!({"address": network.addr().to_string(), "netmask": netmask, "gateway": gateway}))
+    };
+    let (ipv4, ipv6) = (ip(true), ip(false));
+    let protocol = match (&ipv4, has(DHCP) || entries.iter().any(|entry| entry.addresses.is_empty())) {
+        (Some(_), _) => "static",
+        (None, true) => "dhcp",
+        (None, false) => "none",
+    };
+    let ipv6_protocol = match (&ipv6, has(Interface::DHCP6), has(Interface::SLAAC)) {
+        (Some(_), ..) => "static",
+        (None, true, true) => "poly_dhcp_autoconf",
+        (None, true, false) => "dhcp",
+        (None, false, true) => "autoconf",
+        (None, false, false) => "none",
+    };
+    json!({
+        "name": name, "on_boot": true, "boot_protocol": protocol, "ip": ipv4, "ipv6_boot_protocol": ipv6_protocol,
+        "ipv6": ipv6,
+    })
+}

@@ -1,0 +1,64 @@
+//! The parameters of a NIC's network filter. They have no effect, because the only filter takes none.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::annotate;
+use crate::Result;
+use crate::call::Call;
+use crate::collection::Collection;
+use crate::resources::check_annotation;
+use crate::wire::Tree;
+
+#[derive(Serialize, Deserialize)]
+struct Parameter {
+    id: uuid::Uuid,
+    name: String,
+    value: String,
+}
+
+pub(super) fn collection() -> Collection {
+    let list = |call: Call| async move { Ok(load(&call).await?.iter().map(|it| json!(it)).collect::<Vec<Value>>()) };
+    Collection::new("vms/*/nics/*/networkfilterparameters", "network_filter_parameter", list)
+        .on_add(add)
+        .on_update(update)
+        .on_remove(remove)
+}
+
+/// The annotation with the parameters of a NIC.
+pub(super) fn key(nic: &str) -> String {
+    format!("ovirt/nic_filter_parameters/{nic}")
+}
+
+async fn load(call: &Call) -> Result<Vec<Parameter>> {
+    let annotations = call.annotations(&format!("vm/{}", call.parent["vm"].id())).await?;
+    Ok(annotations.get(&key(call.parent.key())).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default())
+}
+
+async fn save(call: &Call, all: &[Parameter]) -> Result {
+    let text = if all.is_empty() { String::new() } else { json!(all).to_string() };
+    check_annotation(&call.input, "value", &text)?;
+    annotate(call, call.parent["vm"].id(), json!({key(call.parent.key()): text})).await
+}
+
+async fn add(call: Call) -> Result<String> {
+    let (id, mut all) = (call.input.uuid("id")?.unwrap_or_else(|| call.backend.new_id()), load(&call).await?);
+    all.retain(|it| it.id != id);
+    all.push(Parameter { id, name: call.input.required("name")?, value: call.input.required("value")? });
+    save(&call, &all).await.map(|()| id.to_string())
+}
+
+async fn update(call: Call) -> Result {
+    let mut all = load(&call).await?;
+    if let Some(own) = all.iter_mut().find(|it| it.id.to_string() == call.item.id()) {
+        own.name = call.input.word("name")?.unwrap_or(own.name.clone());
+        own.value = call.input.word("value")?.unwrap_or(own.value.clone());
+    }
+    save(&call, &all).await
+}
+
+async fn remove(call: Call) -> Result {
+    let mut all = load(&call).await?;
+    all.retain(|it| it.id.to_string() != call.item.id());
+    save(&call, &all).await
+}

@@ -1,0 +1,308 @@
+//! Stored elements: settings without an effect, which clients expect back. They are annotations (ADR 82).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hostd_api::annotations::AnnotationsView;
+use serde_json::{Value, json};
+use statemachine::state::Annotations;
+
+use crate::call::{Call, annotation_key, with_prefix};
+use crate::collection::Collection;
+use crate::model::{ObjectType, Treatment, ValueType};
+use crate::resources::{ZERO_ID, check_annotation};
+use crate::site::if_visible;
+use crate::wire::{Tree, reference};
+use crate::{Fault, Result};
+
+/// Of the keys in a VM or disk.
+pub(crate) const OWN_PREFIX: &str = "ovirt/";
+/// Three quarters of what a VM or disk may have. It bounds a new one, for which no dry run is possible.
+const REQUEST_BYTES_MAX: usize = 12 << 10;
+const NOTES: [&str; 2] = ["description", "comment"];
+/// The keys of these types have only the id. Other types may share their id with one of these.
+const KEYED_BY_ID: &str =
+    "affinity_group cluster data_center host network permission quota storage_domain tag template vnic_profile";
+
+/// The start of the keys of an object that has its annotations in the site.
+pub(crate) fn site_prefix(type_name: &str, id: &str) -> String {
+    match KEYED_BY_ID.split(' ').any(|name| name == type_name) {
+        true => annotation_key(id, ""),
+        false => annotation_key(&format!("{id}.{type_name}"), ""),
+    }
+}
+
+/// The key of another annotation of such an object, which is removed with its stored elements.
+pub(crate) fn own_key(type_name: &str, id: &str, name: &str) -> String {
+    site_prefix(type_name, id) + name
+}
+
+/// The id in a key that starts with a [`site_prefix`].
+pub(crate) fn id_in_key(key: &str) -> Option<&str> {
+    key.strip_prefix(OWN_PREFIX)?.split(['/', '.']).next()
+}
+
+enum Holder {
+    Site,
+    Vm(String),
+    Disk(String),
+}
+
+/// Where the stored elements of an object are.
+struct Location {
+    holder: Holder,
+    prefix: String,
+}
+
+/// The collection and the id of the VM or template, if the call is for one of its devices or snapshots.
+fn owner(call: &Call) -> Option<(&str, &str)> {
+    let top = ["vms", "templates"].into_iter().find(|top| call.collection.path.starts_with(&format!("{top}/")))?;
+    let home = Collection::home(call.collection.singular)?;
+    let id = call.parent.text("href").strip_prefix(crate::ROOT)?.split('/').nth(2)?;
+    home.path.contains('/').then_some((top, id))
+}
+
+impl Location {
+    fn of(call: &Call, item: &Value) -> Location {
+        let (name, id) = (call.collection.singular, item.id());
+        let (holder, prefix) = match (name, owner(call)) {
+            ("vm", _) => (Holder::Vm(id.to_owned()), OWN_PREFIX.to_owned()),
+            ("disk", _) => (Holder::Disk(id.to_owned()), OWN_PREFIX.to_owned()),
+            // The key of a device, unlike its id, is the same in a copy of the VM.
+            (_, Some(("vms", vm))) => (Holder::Vm(vm.to_owned()), format!("{OWN_PREFIX}{name}/{}/", item.key())),
+            (_, Some((_, template))) => (Holder::Site, annotation_key(template, &format!("{name}/{}/", item.key()))),
+            (_, None) => (Holder::Site, site_prefix(name, id)),
+        };
+        Location { holder, prefix }
+    }
+
+    fn route(&self) -> String {
+        match &self.holder {
+            Holder::Site => "annotations".to_owned(),
+            Holder::Vm(id) => format!("vms/{id}/annotations"),
+            Holder::Disk(id) => format!("disks/{id}/annotations"),
+        }
+    }
+
+    async fn read(&self, call: &Call) -> Result<Arc<Annotations>> {
+        match &self.holder {
+            Holder::Site => call.object_annotations().await,
+            Holder::Vm(id) => call.annotations(&format!("vm/{id}")).await.map(Arc::new),
+            Holder::Disk(id) => call.annotations(&format!("disk/{id}")).await.map(Arc::new),
+        }
+    }
+
+    /// The caller has checked the input.
+    async fn write(&self, call: &Call, values: Annotations, dry_run: bool) -> Result {
+        match values.is_empty() {
+            true => Ok(()),
+            false => {
+                call.send("PATCH", &self.route(), Some(json!({"values": values, "dry_run": dry_run}))).await.map(drop)
+            }
+        }
+    }
+}
+
+/// Sets the stored elements of `item` to what `annotation` returns for their paths.
+fn set_stored<'a>(object_type: &ObjectType, item: &mut Value, annotation: impl Fn(&str) -> Option<&'a str>) {
+    for (path, value_type) in object_type.stored() {
+        let Some(mut value) = annotation(path).and_then(|text| value_type.decode(text)) else { continue };
+        add_hrefs(path.rsplit('/').next().unwrap_or(path), &mut value);
+        item.set(path, value);
+    }
+}
+
+/// Clients follow a reference by its `href`.
+fn add_hrefs(name: &str, value: &mut Value) {
+    match Collection::home(name).filter(|it| !it.path.contains('/') && !value.id().is_empty()) {
+        Some(collection) => *value = reference(&collection.path, value.id()),
+        None => value.as_object_mut().into_iter().flatten().for_each(|(name, value)| add_hrefs(name, value)),
+    }
+}
+
+/// The elements that requests have stored for an object in the site, without defaults.
+pub(crate) async fn explicit(call: &Call, type_name: &str, id: &str) -> Result<Value> {
+    let (all, prefix, mut tree) = (call.object_annotations().await?, site_prefix(type_name, id), json!({}));
+    if let Some(object_type) = ObjectType::find(type_name) {
+        set_stored(object_type, &mut tree, |path| all.get(&format!("{prefix}{path}")).map(String::as_str));
+    }
+    Ok(tree)
+}
+
+/// Adds the stored elements and the defaults to the items of the call's collection.
+pub(crate) async fn show(call: &Call, items: &mut [Value]) -> Result {
+    let Some(object_type) = ObjectType::find(call.collection.singular) else { return Ok(()) };
+    let (has_stored, is_list) = (object_type.stored().next().is_some(), items.len() > 1);
+    // An item that was taken from another collection has them already.
+    for item in items.iter_mut().filter(|item| item["_stub"].is_null() && item["_has_stored"].is_null()) {
+        let location = Location::of(call, item);
+        let of_vm = if object_type.name == "vm" { &item["_annotations"] } else { &call.parent["_annotations"] };
+        let annotations = match &location.holder {
+            _ if !has_stored => Arc::default(),
+            // A VM without them is only a reference.
+            Holder::Vm(_) if of_vm.is_object() || object_type.name == "vm" => {
+                Arc::new(serde_json::from_value(of_vm.clone()).unwrap_or_default())
+            }
+            Holder::Disk(id) if is_list || id.parse::<uuid::Uuid>().is_err() => {
+                of_disks(call).await?.get(&format!("disk/{id}")).cloned().unwrap_or_default()
+            }
+            _ => location.read(call).await?,
+        };
+        let mut own: BTreeMap<_, _> = with_prefix(&annotations, &location.prefix).collect();
+        // `/v1` shows the notes of the site's admins only to users with a role there.
+        if matches!(location.holder, Holder::Site)
+            && NOTES.iter().any(|path| own.contains_key(path))
+            && if_visible(call.site_annotations().await)?.is_none_or(|visible| visible.is_empty())
+        {
+            own.retain(|path, _| !NOTES.contains(path));
+        }
+        set_stored(object_type, item, |path| own.get(path).copied());
+        for (path, row) in &object_type.rows {
+            if let Some(default) = row.default().filter(|_| item.at(path).is_null()) {
+                item.set(path, default);
+            }
+        }
+        item["_has_stored"] = true.into();
+    }
+    Ok(())
+}
+
+async fn of_disks(call: &Call) -> Result<Arc<BTreeMap<String, Arc<Annotations>>>> {
+    let load = async {
+        let all = call.read_list::<AnnotationsView>("annotations?object=disk").await?;
+        Ok(all.iter().map(|it| (it.object.clone(), Arc::new(it.values.clone()))).collect())
+    };
+    call.cached("annotations by disk", load).await
+}
+
+/// The stored elements of a request.
+pub(crate) struct Requested {
+    object_type: &'static ObjectType,
+    values: Vec<(&'static str, &'static ValueType, String)>,
+    /// With the name of their element.
+    parts: Vec<(&'static str, Requested)>,
+}
+
+impl Requested {
+    /// Validates them, and leaves them in the input, because a handler may need one too.
+    pub(crate) fn read(input: &crate::input::Input, type_name: &str) -> Result<Requested> {
+        let unknown = || Fault::new(500, format!("the table of oVirt's model lacks the type {type_name}"));
+        let object_type = ObjectType::find(type_name).ok_or_else(unknown)?;
+        let (mut values, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (path, value_type) in object_type.stored().filter(|(path, _)| input.has(path)) {
+            let text = value_type.encode(&input.peek(path));
+            let text = text.map_err(|what| input.invalid(path, &format!("must be {what}")))?;
+            check_annotation(input, path, &text)?;
+            bytes += path.len() + text.len();
+            if bytes > REQUEST_BYTES_MAX {
+                let why = format!("brings the stored elements to more than {REQUEST_BYTES_MAX} bytes; shorten them");
+                return Err(input.invalid(path, &why));
+            }
+            values.push((path, value_type, text));
+        }
+        for (path, row) in object_type.rows.iter().filter(|(path, _)| input.has(path)) {
+            if let Treatment::Part(part) = row.treatment {
+                parts.push((*path, Requested::read(&input.part(path), part)?));
+            }
+        }
+        Ok(Requested { object_type, values, parts })
+    }
+
+    /// The annotations that make the object, which shows `item` and has `known`, show the requested values.
+    fn changes(&self, item: &Value, known: &Annotations, prefix: &str) -> Annotations {
+        let changes = self.values.iter().filter_map(|(path, value_type, text)| {
+            let key = format!("{prefix}{path}");
+            let differs = match text.is_empty() {
+                true => known.contains_key(&key),
+                false => value_type.encode(item.at(path)).as_ref() != Ok(text),
+            };
+            differs.then(|| (key, text.clone()))
+        });
+        changes.collect()
+    }
+
+    /// Fails if [`Requested::write`] would fail after the creation of an item of the call's collection.
+    pub(crate) async fn check_creation(&self, call: &Call) -> Result {
+        let mut item = json!({"id": ZERO_ID, "name": call.input.peek("name")});
+        self.object_type
+            .rows
+            .iter()
+            .filter_map(|(path, row)| Some((path, row.default()?)))
+            .for_each(|(path, it)| item.set(path, it));
+        let location = Location::of(call, &item);
+        // A VM's creator has a role only on the new VM. A body with an id may refer to an object that has the values.
+        if self.object_type.name == "vm" || call.input.has("id") && self.object_type.name != "disk" {
+            return Ok(());
+        }
+        match location.write(call, self.changes(&item, &Annotations::new(), &location.prefix), true).await {
+            // `/v1` checks the role before it looks for the disk.
+            Err(Fault { status: 404, .. }) => Ok(()),
+            checked => {
+                checked.map_err(|it| Fault { detail: format!("cannot store the elements: {}", it.detail), ..it })
+            }
+        }
+    }
+
+    /// Stores the elements of `call.item` and of its parts. Returns whether any has changed.
+    pub(crate) async fn write(&self, call: &Call, dry_run: bool) -> Result<bool> {
+        let mut has_changed = self.write_own(call, dry_run).await?;
+        for (name, part) in self.parts.iter().filter(|(_, part)| !part.values.is_empty()) {
+            let Some(home) = Collection::home(part.object_type.name) else { continue };
+            let of_part = Call::new(call, &home.path, Arc::default())?;
+            let item = of_part.find_item(call.item[name].id()).await?;
+            has_changed |= part.write_own(&of_part.with_item(item), dry_run).await?;
+        }
+        Ok(has_changed)
+    }
+
+    async fn write_own(&self, call: &Call, dry_run: bool) -> Result<bool> {
+        if self.values.is_empty() {
+            return Ok(false);
+        }
+        let location = Location::of(call, &call.item);
+        let changes = self.changes(&call.item, &*location.read(call).await?, &location.prefix);
+        let has_changed = !changes.is_empty();
+        location.write(call, changes, dry_run).await.map(|()| has_changed)
+    }
+}
+
+/// Removes the annotations of `call.item` after a `DELETE`, unless that has only ended an assignment.
+pub(crate) async fn forget(call: &Call) -> Result {
+    let (name, location) = (call.collection.singular, Location::of(call, &call.item));
+    // Quorate removes those of a VM or disk.
+    if location.prefix == OWN_PREFIX {
+        return Ok(());
+    }
+    let known = location.read(call).await?;
+    let keys = with_prefix(&known, &location.prefix).map(|(path, _)| format!("{}{path}", location.prefix));
+    let removed: Annotations = keys.map(|key| (key, String::new())).collect();
+    if removed.is_empty()
+        || owner(call).is_none() && if_visible(call.exists(name, call.item.id()).await)? != Some(false)
+    {
+        return Ok(());
+    }
+    // A user who may delete the object but not annotate the site leaves the annotations behind.
+    if_visible(location.write(call, removed, false).await).map(drop)
+}
+
+/// The changes to the site's annotations that move those of an object to its new id.
+pub(crate) async fn moved(call: &Call, type_name: &str, from: &str, to: &str) -> Result<Annotations> {
+    let (all, from, to) = (call.object_annotations().await?, site_prefix(type_name, from), site_prefix(type_name, to));
+    let cleared =
+        [&from, &to].into_iter().flat_map(|it| with_prefix(&all, it).map(move |(path, _)| format!("{it}{path}")));
+    let copied = with_prefix(&all, &from).map(|(path, value)| (format!("{to}{path}"), value.to_owned()));
+    Ok(cleared.map(|key| (key, String::new())).chain(copied).collect())
+}
+
+/// Whether `key` of a VM or disk holds one of its own stored elements.
+pub(crate) fn is_stored_key(type_name: &str, key: &str) -> bool {
+    let row = key.strip_prefix(OWN_PREFIX).and_then(|path| ObjectType::find(type_name)?.rows.get(path));
+    row.is_some_and(|row| matches!(row.treatment, Treatment::Stored(_)))
+}
+
+/// Copies the stored elements of a `vm` or `disk` to another.
+pub(crate) async fn copy(call: &Call, type_name: &str, from: &str, to: &str) -> Result {
+    let mut values = call.annotations(&format!("{type_name}/{from}")).await?;
+    values.retain(|key, _| is_stored_key(type_name, key));
+    call.patch(&format!("{type_name}s/{to}/annotations"), json!({"values": values})).await
+}
