@@ -391,6 +391,8 @@ def cloud_init(g: Guide) -> None:
     if HAS_KVM:
         g.wait_for("quorate vm list", r"web1 +Up")
         g.check("quorate -o json vm show web1", "Asia/Seoul")
+    g.write("web1.password", b"first-boot-password\n")
+    g.run("vm set web1 --password-file", guest=True)
 
 
 def high_availability(g: Guide) -> None:
@@ -475,6 +477,9 @@ def managing_vms(g: Guide) -> None:
     g.run("vm set erp1 --os windows")
     g.expect_spec("erp1", unattend="<unattend/>")
     g.run("vm set erp1 --no-unattend")
+    g.write("erp1.password", b"first-boot-password\n")
+    g.run("vm set erp1 --sysprep")
+    g.expect_spec("erp1", password="******")
     g.run("template create")
     g.run("vm create web2")
     g.expect_spec("web2", vcpus=2, memory_mib=2048)
@@ -519,6 +524,8 @@ def monitoring(g: Guide) -> None:
 
 def moving_to_quorate(g: Guide) -> None:
     g.site()
+    for step in ["plan", "apply", "sync", "status", "cutover", "rollback", "finish"]:
+        g.parse(f"import ovirt https://engine {step}", "needs an engine; tools/tests/ovirt runs it")
     g.import_ovirt_domain()
     g.write("101.conf", PROXMOX_VM)
     g.run("import 101.conf", swap={"vmbr0=br0": "vmbr0=br0 --images ~/images"})

@@ -9,7 +9,7 @@ use tools::connection::Connection;
 use super::{
     AffinityCommand, BackupCommand, ClusterCommand, ContextCommand, CustomRoleCommand, DataCenterCommand,
     DirectoryCommand, DiskCommand, EventsArgs, FenceDeviceCommand, FencingCommand, Format, GuestCommand, HostCommand,
-    ImportArgs, InitArgs, InstanceTypeCommand, JobCommand, JoinArgs, LoginArgs, MacPoolCommand, NetworkCommand,
+    ImportCommand, InitArgs, InstanceTypeCommand, JobCommand, JoinArgs, LoginArgs, MacPoolCommand, NetworkCommand,
     PoolCommand, ProjectCommand, QuotaCommand, RehearseCommand, RepositoryCommand, RoleCommand, SecurityGroupCommand,
     SiteCommand, SnapshotCommand, StandbyCommand, StateCommand, StorageCommand, StoreCommand, SupportCommand,
     TaskCommand, TemplateCommand, TokenCommand, UserCommand, VmCommand, WebhookCommand, parse_when,
@@ -223,7 +223,7 @@ pub enum Command {
     /// Follow and cancel jobs, backups, migrations and other long operations
     #[command(subcommand)]
     Task(TaskCommand),
-    /// Import a VM from libvirt, oVirt, Proxmox VE, VMware, VirtualBox or KubeVirt
+    /// Import a VM of libvirt, oVirt, Proxmox VE, VMware, VirtualBox or KubeVirt, or an oVirt site
     ///
     /// Imports the name, vCPUs, memory, firmware, SMBIOS UUID and strings, boot order, disks with their serial numbers,
     /// and NICs with their MAC addresses.
@@ -239,7 +239,7 @@ pub enum Command {
          virsh dumpxml web1 >web1.xml && quorate import web1.xml --bridge default=br0\n  \
          quorate import 101.conf --images /srv/vm        # /etc/pve/qemu-server/101.conf\n  \
          quorate import app.ova --show                   # print the definition for `quorate vm create --file`")]
-    Import(ImportArgs),
+    Import(ImportCommand),
     /// Show the event log
     #[command(after_help = "Examples:\n  \
          quorate events                                  # all retained events\n  \

@@ -5,7 +5,17 @@ use std::path::PathBuf;
 use clap::Args;
 use hostd_api::transfer::SettingClass;
 
+use super::SiteImportCommand;
 use super::values::parse_pair;
+
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true, disable_help_subcommand = true)]
+pub struct ImportCommand {
+    #[command(subcommand)]
+    pub site: Option<SiteImportCommand>,
+    #[command(flatten)]
+    pub vm: Option<ImportArgs>,
+}
 
 #[derive(Debug, Args)]
 pub struct ImportArgs {
@@ -67,6 +77,9 @@ pub struct ImportArgs {
     /// Storage domain for --upload
     #[arg(long, value_name = "DOMAIN", requires = "upload")]
     pub storage: Option<String>,
+    /// Cluster of the new VM [default: the first one that you administer]
+    #[arg(long, value_name = "NAME", conflicts_with = "show")]
+    pub cluster: Option<String>,
     /// Print the definition without creating the VM
     ///
     /// This needs no site. `vm create --file` reads the output.

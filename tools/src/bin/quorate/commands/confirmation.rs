@@ -13,11 +13,20 @@ pub fn prompt(command: &Command, context: Option<&str>) -> Result<(), Failure> {
 }
 
 pub fn confirm(effect: &str, context: Option<&str>) -> Result<(), Failure> {
+    let place = context.map(|name| format!(", in context {name}")).unwrap_or_default();
+    require_yes(&format!("{}{place}? This cannot be undone.", printable(effect)))
+}
+
+/// For an effect that interrupts a service, but destroys no data.
+pub fn confirm_reversible(effect: &str) -> Result<(), Failure> {
+    require_yes(&format!("{}?", printable(effect)))
+}
+
+fn require_yes(prompt: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(());
     }
-    let place = context.map(|name| format!(", in context {name}")).unwrap_or_default();
-    eprint!("{}{place}? This cannot be undone. [y/N] ", printable(effect));
+    eprint!("{prompt} [y/N] ");
     let mut line = String::new();
     match io::stdin().read_line(&mut line).is_ok() && ["y", "yes"].contains(&line.trim().to_lowercase().as_str()) {
         true => Ok(()),

@@ -198,6 +198,9 @@ fn show(context: &Context, imported: &Imported) -> Result<(), Failure> {
 }
 
 async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -> Result<(), Failure> {
+    if let Some(typed) = &args.cluster {
+        imported.definition.cluster = Some(super::cluster::resolve(context, typed).await?);
+    }
     // If the user may not read these, hostd still rejects what the site cannot accept.
     let member = context.client.status().await.ok().and_then(|status| status.member);
     let vms = context.client.vms().await.ok();

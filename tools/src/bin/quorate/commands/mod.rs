@@ -68,6 +68,7 @@ mod security_group;
 mod simulation;
 mod site;
 mod site_certificate;
+mod site_import;
 mod site_restore;
 mod snapshot;
 mod ssh;
@@ -103,8 +104,8 @@ use tools::client::{Client, ClientError};
 
 use crate::args::{
     AddressSetCommand, AffinityCommand, Cli, ClusterCommand, Command, DeviceMappingCommand, DiskCommand,
-    FloatingCommand, Format, ForwardCommand, HostCommand, HostNetworkCommand, NetworkCommand, QuotaCommand,
-    RoleCommand, SecurityGroupCommand, StateCommand, TaskCommand, UserCommand, VmCommand,
+    FloatingCommand, Format, ForwardCommand, HostCommand, HostNetworkCommand, ImportCommand, NetworkCommand,
+    QuotaCommand, RoleCommand, SecurityGroupCommand, StateCommand, TaskCommand, UserCommand, VmCommand,
 };
 use crate::exit::Failure;
 use crate::output;
@@ -220,7 +221,7 @@ fn supports_dry_run(command: &Command) -> bool {
     use Command::{Affinity, Cluster, Directory, Fencing, Host, Import, Role, Site, Token, User, Vm, Webhook};
     if matches!(command, Vm(VmCommand::Ssh(_) | VmCommand::Connect { .. } | VmCommand::Capture(_)))
         || matches!(command, Vm(VmCommand::Dump { .. } | VmCommand::Rdp { .. }))
-        || matches!(command, Host(HostCommand::AddStep))
+        || matches!(command, Host(HostCommand::AddStep) | Import(ImportCommand { site: Some(_), .. }))
     {
         return false;
     }
@@ -330,7 +331,9 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Pool(command) => template::pool(context, command).await,
         Command::Job(command) => job::run(context, command).await,
         Command::Task(command) => task::run(context, command).await,
-        Command::Import(args) => import::run(context, args).await,
+        Command::Import(ImportCommand { site: None, vm: Some(args) }) => import::run(context, args).await,
+        Command::Import(ImportCommand { site: Some(command), vm: None }) => site_import::run(context, command).await,
+        Command::Import(_) => Err(Failure::Usage("give `import` either a file or `ovirt URL`".to_owned())),
         Command::Events(events) => events::run(context, events).await,
         Command::Webhook(command) => webhook::run(context, command).await,
         Command::Top { count, once } => top::run(context, count, once).await,

@@ -1,0 +1,221 @@
+//! The step `apply`: sends the requests of the drafts that agree with the plan.
+//!
+//! It can be killed anywhere. A [`Mark`] or a VM's record precedes each object, so the next run recognizes the object as
+//! its own and completes it.
+
+mod requests;
+mod storage;
+mod vm;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use futures::StreamExt;
+use hostd_api::site_import::{PlanNote, PlanResult, PlannedObject, SiteImportPlan};
+use hostd_api::write::WriteResponse;
+use ovirt::Tree;
+use serde_json::{Value, json};
+
+use crate::inventory::{items, take};
+use crate::plan::draft::{Action, Creation, Draft, placeholder};
+use crate::plan::site::Mark;
+use crate::plan::{digest, read_and_draft};
+use crate::{Error, Reporter, Result, Source, Target};
+
+const PARALLEL_VMS: usize = 8;
+const UNCHANGED: &str = "unchanged";
+
+struct Applier<'a, S> {
+    source: &'a S,
+    target: &'a Target,
+    reporter: &'a Reporter,
+    /// The objects of the operator's plan, by placeholder.
+    planned: BTreeMap<String, &'a PlannedObject>,
+    /// The id here of each placeholder.
+    ids: RefCell<BTreeMap<String, String>>,
+}
+
+/// Reports one outcome for each object. After a failure it continues with the objects that do not depend on that one.
+pub async fn apply(source: &impl Source, target: &Target, plan: &SiteImportPlan, reporter: &Reporter) -> Result {
+    let (current, drafts) = read_and_draft(source, target, plan, reporter).await?;
+    check_mappings(plan, &current, &drafts)?;
+    let planned = plan.objects.iter().map(|it| (placeholder(&it.kind, &it.id), it)).collect();
+    let applier = Applier { source, target, reporter, planned, ids: RefCell::default() };
+    // The VMs of a shared disk would each create it.
+    let is_independent = |it: &Draft| matches!(&it.action, Action::Vm(vm) if vm.disks.iter().all(|(disk, _)| disk["shareable"] != "true"));
+    for batch in drafts.chunk_by(|a, b| is_independent(a) && is_independent(b)) {
+        futures::stream::iter(batch).for_each_concurrent(PARALLEL_VMS, |draft| applier.report(draft)).await;
+    }
+    Ok(())
+}
+
+/// `current` has a default for each mapping that `plan` lacks.
+fn check_mappings(plan: &SiteImportPlan, current: &SiteImportPlan, drafts: &[Draft]) -> Result {
+    for mapping in &current.mappings {
+        let is_it = |kind: &str, id: &str| kind == mapping.kind && id == mapping.id;
+        if !plan.objects.iter().any(|it| is_it(&it.kind, &it.id) && !it.skip) {
+            continue;
+        }
+        let given = plan.mappings.iter().find(|it| is_it(&it.kind, &it.id)).map_or("", |it| it.target.trim());
+        let mut objects = drafts.iter().map(|it| &it.object);
+        let is_dropped = objects.any(|it| is_it(&it.kind, &it.id) && it.result == PlanResult::Dropped);
+        let what = match given {
+            "" => "nothing".to_owned(),
+            _ if is_dropped && mapping.kind == "storage_domain" => {
+                format!("{given}, which is no data domain of this site")
+            }
+            _ => continue,
+        };
+        let (kind, name) = (crate::plan::spoken(&mapping.kind), &mapping.name);
+        return Err(Error::failed(format!("the plan maps {kind} {name} to {what}; set its `target`, or skip it")));
+    }
+    Ok(())
+}
+
+/// What `current` has that the operator has not seen, or the reverse.
+fn difference(planned: &PlannedObject, current: &PlannedObject) -> Option<String> {
+    let only_in = |a: &PlannedObject, b: &PlannedObject| {
+        let note = a.notes.iter().find(|it| it.result != PlanResult::Kept && !b.notes.contains(it));
+        note.map(|PlanNote { element, reason, .. }| format!("{element}: {reason}").trim_start_matches(": ").to_owned())
+    };
+    let new_change = current.source_changes.iter().find(|it| !planned.source_changes.contains(it)).cloned();
+    let new = only_in(current, planned).or(new_change).map(|it| format!("the plan does not list this: {it}"));
+    new.or_else(|| only_in(planned, current).map(|it| format!("this no longer applies: {it}")))
+}
+
+impl<S: Source> Applier<'_, S> {
+    async fn report(&self, draft: &Draft) {
+        self.reporter.outcome(&draft.object.kind, &draft.object.name, &self.checked(draft).await);
+    }
+
+    async fn checked(&self, draft: &Draft) -> Result<String> {
+        let (current, planned) = (&draft.object, self.planned.get(&draft.placeholder()));
+        if matches!(draft.action, Action::Leave) {
+            self.bind(draft, &current.id);
+            return Ok("left alone, because the VM is past its cutover".to_owned());
+        }
+        let reason = current.notes.first().map_or("", |it| &it.reason);
+        match planned {
+            Some(planned) if planned.skip => Ok("skipped".to_owned()),
+            _ if draft.follows_skip => Ok(format!("skipped: {reason}")),
+            _ if current.result == PlanResult::Dropped && planned.is_none_or(|it| it.result == PlanResult::Dropped) => {
+                Ok(format!("dropped: {reason}"))
+            }
+            None => Err(Error::failed("it is not in the plan; run plan again")),
+            Some(planned) => match difference(planned, current) {
+                Some(difference) => Err(Error::failed(format!("{difference}; run plan again"))),
+                None => self.execute(draft).await.map(str::to_owned),
+            },
+        }
+    }
+
+    async fn execute(&self, draft: &Draft) -> Result<&'static str> {
+        self.check_dependencies(draft)?;
+        match &draft.action {
+            Action::None | Action::Leave => {
+                Ok(if self.send_all("", &draft.requests).await? { "created" } else { UNCHANGED })
+            }
+            Action::Use { id, takes_id } => {
+                let id = self.resolved_id(id)?;
+                // First, so that another source does not take the alias away.
+                let shown = if *takes_id { &draft.object.id } else { &id };
+                self.mark(draft, Some(Mark::Used { id: shown.clone() })).await?;
+                self.give_id(draft, &id, *takes_id).await?;
+                self.send_all("", &draft.requests).await.map(|_| "exists here")
+            }
+            Action::Create(creation) => self.create(draft, creation).await,
+            Action::Disk(creation) => self.create_disk(draft, creation).await,
+            Action::Template(creation, scaffold) => self.create_template(draft, creation, scaffold).await,
+            Action::Vm(requests) => self.write_vm(draft, requests).await,
+        }
+    }
+
+    async fn create(&self, draft: &Draft, creation: &Creation) -> Result<&'static str> {
+        let digest = digest(&json!([creation.body, draft.requests]).to_string());
+        if let Some(id) = creation.existing.as_ref().filter(|_| creation.digest.as_ref() == Some(&digest)) {
+            self.bind(draft, id);
+            return Ok(UNCHANGED);
+        }
+        let (collection, mut body) = (self.resolved_path(&creation.collection)?, self.resolved(&creation.body)?);
+        let mut existing = creation.existing.as_deref().map(|id| self.resolved_id(id)).transpose()?;
+        if existing.is_none() && creation.is_implicit {
+            let path = format!("networks/{}/{collection}", body.text("network/id"));
+            existing =
+                items(self.get(&path).await?).iter().find(|it| it["name"] == body["name"]).map(|it| it.id().to_owned());
+        }
+        let id = match existing {
+            Some(id) => {
+                // A pool has grown with its members, and no object changes its data center.
+                ["size", "data_center"].iter().for_each(|path| drop(take(&mut body, path)));
+                // Users and groups have nothing but their names.
+                if !["user", "group"].contains(&&*draft.object.kind) {
+                    self.target.ovirt("PUT", &format!("{collection}/{id}"), &body).await?;
+                }
+                id
+            }
+            None => self.post_marked(draft, &collection, &body).await?,
+        };
+        self.finish(draft, &id, creation.takes_id, digest).await?;
+        Ok(if creation.digest.is_some() { "updated" } else { "created" })
+    }
+
+    /// Returns the id of the new object.
+    async fn post_marked(&self, draft: &Draft, collection: &str, body: &Value) -> Result<String> {
+        let name = crate::plan::site::name_of(&draft.object.kind, body);
+        self.mark(draft, Some(Mark::Creating { name })).await?;
+        match self.target.ovirt("POST", collection, body).await {
+            Ok(created) => Ok(created.id().to_owned()),
+            // Nothing was created, so an object that gets this name later is not the import's.
+            Err(error) if (400..500).contains(&error.status()) => self.mark(draft, None).await.and(Err(error)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Completes an object that the import has created.
+    async fn finish(&self, draft: &Draft, id: &str, takes_id: bool, digest: String) -> Result {
+        let id = self.give_id(draft, id, takes_id).await?;
+        if let Err(error) = self.send_all("", &draft.requests).await {
+            self.ids.borrow_mut().remove(&draft.placeholder());
+            return Err(error);
+        }
+        self.mark(draft, Some(Mark::Created { id, digest })).await
+    }
+
+    /// Returns the id that the object has from now on.
+    async fn give_id(&self, draft: &Draft, id: &str, takes_id: bool) -> Result<String> {
+        let wanted = if takes_id { &draft.object.id } else { id };
+        self.alias(&draft.object.kind, id, wanted).await?;
+        self.bind(draft, wanted);
+        Ok(wanted.to_owned())
+    }
+
+    async fn alias(&self, kind: &str, id: &str, alias: &str) -> Result {
+        if id == alias {
+            Ok(())
+        } else {
+            ovirt::alias(&self.target.site(), kind, id, alias).await.map_err(target_error)
+        }
+    }
+
+    fn bind(&self, draft: &Draft, id: &str) {
+        self.ids.borrow_mut().insert(draft.placeholder(), id.to_owned());
+    }
+
+    async fn mark(&self, draft: &Draft, mark: Option<Mark>) -> Result {
+        let key = Mark::key(self.source.name(), &draft.object.kind, &draft.object.id);
+        self.annotate(&["v1", "annotations"], &key, &mark.map(|it| it.text()).unwrap_or_default()).await
+    }
+
+    async fn annotate(&self, path: &[&str], key: &str, value: &str) -> Result {
+        self.target.client.patch::<WriteResponse>(path, &json!({"values": {key: value}})).await?;
+        Ok(())
+    }
+
+    async fn get(&self, path: &str) -> Result<Value> {
+        self.target.ovirt("GET", path, &Value::Null).await
+    }
+}
+
+fn target_error(fault: ovirt::Fault) -> Error {
+    Error::Target { status: fault.status, detail: fault.detail }
+}

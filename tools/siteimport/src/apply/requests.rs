@@ -1,0 +1,115 @@
+//! Replaces placeholders, and sends the requests that complete an object.
+
+use hostd_api::write::WriteResponse;
+use ovirt::Tree;
+use serde_json::{Value, json};
+
+use super::Applier;
+use crate::inventory::{items, take};
+use crate::plan::draft::{Action, Draft, Request, is_placeholder};
+use crate::plan::spoken;
+use crate::{Error, Result, Source};
+
+/// The API shows `8.0` for `8`.
+fn is_same(a: &Value, b: &Value, key: &[&str]) -> bool {
+    let number = |text: &str| text.parse::<f64>().ok();
+    key.iter()
+        .map(|path| (a.text(path), b.text(path)))
+        .all(|(a, b)| a == b || number(a).is_some() && number(a) == number(b))
+}
+
+impl<S: Source> Applier<'_, S> {
+    pub(super) fn resolved_id(&self, id: &str) -> Result<String> {
+        if !is_placeholder(id) {
+            return Ok(id.to_owned());
+        }
+        self.ids.borrow().get(id).cloned().ok_or_else(|| {
+            let name =
+                self.planned.get(id).map_or("an object".to_owned(), |it| format!("{} {}", spoken(&it.kind), it.name));
+            Error::failed(format!("it needs {name}, which has failed; correct that, and run apply again"))
+        })
+    }
+
+    pub(super) fn resolved_path(&self, path: &str) -> Result<String> {
+        Ok(path.split('/').map(|it| self.resolved_id(it)).collect::<Result<Vec<_>>>()?.join("/"))
+    }
+
+    pub(super) fn resolved(&self, tree: &Value) -> Result<Value> {
+        match tree {
+            Value::Array(items) => items.iter().map(|it| self.resolved(it)).collect(),
+            Value::Object(members) => {
+                let member = |(name, value): (&String, &Value)| match value.as_str().filter(|_| name == "id") {
+                    Some(id) => Ok((name.clone(), self.resolved_id(id)?.into())),
+                    None => Ok((name.clone(), self.resolved(value)?)),
+                };
+                members.iter().map(member).collect()
+            }
+            scalar => Ok(scalar.clone()),
+        }
+    }
+
+    /// So that a VM or template is not begun in vain. Other objects fail at their first request.
+    pub(super) fn check_dependencies(&self, draft: &Draft) -> Result {
+        let (Action::Vm(vm) | Action::Template(_, vm)) = &draft.action else { return Ok(()) };
+        self.resolved(&json!([vm, draft.requests, {"id": vm.template}])).map(drop)
+    }
+
+    /// `base` precedes each path. Returns whether anything was written.
+    pub(super) async fn send_all(&self, base: &str, requests: &[Request]) -> Result<bool> {
+        let mut has_written = false;
+        for request in requests {
+            let full = |path| self.resolved_path(path).map(|path| format!("{base}{path}"));
+            has_written |= match request {
+                Request::Put { path, body } => {
+                    self.target.ovirt("PUT", &full(path)?, &self.resolved(body)?).await.map(|_| true)?
+                }
+                Request::Add { path, key, items } => self.add_missing(&full(path)?, key, items).await?,
+                Request::Replace { path, key, items } => self.replace(&full(path)?, key, items).await.map(|()| true)?,
+                Request::JoinPool { pool, vm, is_taken } => {
+                    let body = json!({"vm": self.resolved_id(vm)?, "taken": is_taken});
+                    self.target
+                        .client
+                        .post::<WriteResponse>(&["v1", "pools", pool, "vms"], &body)
+                        .await
+                        .map(|_| true)?
+                }
+            };
+        }
+        Ok(has_written)
+    }
+
+    /// A member that has failed does not keep the others out.
+    async fn add_missing(&self, path: &str, key: &[&str], wanted: &[Value]) -> Result<bool> {
+        let current = items(self.get(path.split('?').next().unwrap_or(path)).await?);
+        let (mut has_written, mut failure) = (false, None);
+        for item in wanted {
+            match self.resolved(item) {
+                Ok(item) if current.iter().any(|it| is_same(it, &item, key)) => {}
+                Ok(item) => has_written = self.target.ovirt("POST", path, &item).await.map(|_| true)?,
+                Err(error) => failure = Some(error),
+            }
+        }
+        failure.map_or(Ok(has_written), Err)
+    }
+
+    async fn replace(&self, path: &str, key: &[&str], wanted: &[Value]) -> Result {
+        let current = items(self.get(path).await?);
+        // First, because a new item can have the name or address of a former one.
+        for item in current.iter().rev().filter(|it| !wanted.iter().any(|wanted| is_same(it, wanted, key))) {
+            self.target.ovirt("DELETE", &format!("{path}/{}", item.id()), &Value::Null).await?;
+        }
+        for item in wanted {
+            let mut item = self.resolved(item)?;
+            match current.iter().find(|it| is_same(it, &item, key)) {
+                None => drop(self.target.ovirt("POST", path, &item).await?),
+                Some(known) => {
+                    key.iter().for_each(|path| drop(take(&mut item, path)));
+                    if item.as_object().is_some_and(|it| !it.is_empty()) {
+                        self.target.ovirt("PUT", &format!("{path}/{}", known.id()), &item).await?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}

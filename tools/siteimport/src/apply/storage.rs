@@ -1,0 +1,156 @@
+//! The objects whose data `apply` copies: templates, ISO images and unattached disks.
+
+use std::time::Duration;
+
+use ovirt::Tree;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::vm::uuid;
+use super::{Applier, UNCHANGED};
+use crate::copy::{cancel_overwrite, copy_unused_disk};
+use crate::error::if_found;
+use crate::inventory::{items, put};
+use crate::plan::draft::{Creation, Draft, VmRequests};
+use crate::plan::site::Mark;
+use crate::plan::{digest, scaffold_id};
+use crate::target::POLL_INTERVAL;
+use crate::{Error, Result, Source};
+
+/// The id of a deleted disk is taken until its volumes are removed.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(300);
+
+impl<S: Source> Applier<'_, S> {
+    /// Creates an empty disk unless it exists, and waits until no job locks it. Returns whether it is new.
+    pub(super) async fn ensure_disk(&self, body: &Value) -> Result<bool> {
+        let id = uuid(body.id())?;
+        let is_new = if_found(self.target.disk(id).await)?.is_none();
+        match is_new {
+            true => self.post_disk(body).await?,
+            // That of an importer that was killed would never end.
+            false => cancel_overwrite(self.target, id).await?,
+        }
+        if let Some(job) = self.target.disk(id).await?.job {
+            self.target.finish_job(job.0).await?;
+        }
+        Ok(is_new)
+    }
+
+    async fn post_disk(&self, body: &Value) -> Result {
+        let (start, mut is_first) = (Instant::now(), true);
+        loop {
+            let Err(error) = self.target.ovirt("POST", "disks", body).await else { return Ok(()) };
+            // A parallel request can take the name, because the disks of a template's VMs have one alias.
+            let has_lost_name = error.status() == 409 && std::mem::take(&mut is_first);
+            let is_being_deleted = error.to_string().contains("deleted disk") && start.elapsed() < DELETION_TIMEOUT;
+            if !has_lost_name && !is_being_deleted {
+                return Err(error);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The data is copied once. A later change on the source has no effect here.
+    pub(super) async fn create_disk(&self, draft: &Draft, creation: &Creation) -> Result<&'static str> {
+        let (id, name) = (&draft.object.id, &draft.object.name);
+        if creation.digest.is_some() {
+            self.bind(draft, id);
+            return Ok(UNCHANGED);
+        }
+        let (disk, body) = (uuid(id)?, self.resolved(&creation.body)?);
+        if let Some(partial) = if_found(self.target.disk(disk).await)? {
+            if creation.existing.is_none() || !partial.vms.is_empty() {
+                return Err(Error::failed(
+                    "a disk with its id is in use here; detach or delete it, and run plan again",
+                ));
+            }
+            // The source may have grown since.
+            cancel_overwrite(self.target, disk).await?;
+            self.target.ovirt("DELETE", &format!("disks/{id}"), &Value::Null).await?;
+        }
+        self.mark(draft, Some(Mark::Creating { name: name.clone() })).await?;
+        self.ensure_disk(&body).await?;
+        copy_unused_disk(self.source, self.target, self.reporter, name, disk, disk).await?;
+        self.finish(draft, id, true, digest(id)).await.map(|()| "created")
+    }
+
+    /// A template cannot change, so only what follows its creation is repeated.
+    pub(super) async fn create_template(
+        &self,
+        draft: &Draft,
+        creation: &Creation,
+        scaffold: &VmRequests,
+    ) -> Result<&'static str> {
+        let digest = digest(&json!(draft.requests).to_string());
+        if let (Some(id), Some(former)) = (&creation.existing, &creation.digest) {
+            self.bind(draft, id);
+            return match *former == digest {
+                true => Ok(UNCHANGED),
+                false => self.finish(draft, id, creation.takes_id, digest).await.map(|()| "updated"),
+            };
+        }
+        let vm = scaffold_id(&draft.object.id);
+        let id = match &creation.existing {
+            Some(id) => id.clone(),
+            None => {
+                self.remove_scaffold(&vm, scaffold).await?;
+                let created = self.fill_scaffold(draft, &vm, creation, scaffold).await;
+                if created.is_err() {
+                    // The next run tries again, and the first error is the one to report.
+                    let _ = self.remove_scaffold(&vm, scaffold).await;
+                }
+                created?
+            }
+        };
+        let path = format!("templates/{id}");
+        while self.get(&path).await?["status"] == "locked" {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        self.remove_scaffold(&vm, scaffold).await?;
+        if creation.existing.is_some() {
+            // The run that was killed may not have stored them.
+            self.target.ovirt("PUT", &path, &self.resolved(&creation.body)?).await?;
+        }
+        let copies = items(self.get(&format!("{path}/diskattachments")).await?);
+        for (copy, (original, _)) in copies.iter().zip(&scaffold.disks) {
+            self.alias("disk", copy.id(), original.id()).await?;
+        }
+        self.finish(draft, &id, creation.takes_id, digest).await.map(|()| "created")
+    }
+
+    /// Returns the id of the template.
+    async fn fill_scaffold(
+        &self,
+        draft: &Draft,
+        vm: &str,
+        creation: &Creation,
+        scaffold: &VmRequests,
+    ) -> Result<String> {
+        let mut requests =
+            VmRequests { body: scaffold.body.clone(), devices: scaffold.devices.clone(), ..Default::default() };
+        // The disks have their data before any VM could be started from them.
+        for (mut disk, mut attachment) in scaffold.disks.clone() {
+            let (original, id) = (uuid(disk.id())?, scaffold_id(disk.id()));
+            put(&mut disk, "id", &*id);
+            put(&mut attachment, "disk/id", &*id);
+            self.ensure_disk(&self.resolved(&disk)?).await?;
+            copy_unused_disk(self.source, self.target, self.reporter, &draft.object.name, original, uuid(&id)?).await?;
+            requests.disks.push((disk, attachment));
+        }
+        self.define_vm(vm, &requests, false).await?;
+        let body = self.resolved(&creation.body)?.merged(json!({"vm": {"id": vm}}));
+        self.post_marked(draft, "templates", &body).await
+    }
+
+    async fn remove_scaffold(&self, vm: &str, scaffold: &VmRequests) -> Result {
+        if_found(self.target.ovirt("DELETE", &format!("vms/{vm}"), &Value::Null).await)?;
+        for (disk, _) in &scaffold.disks {
+            let id = uuid(&scaffold_id(disk.id()))?;
+            if if_found(self.target.disk(id).await)?.is_some() {
+                cancel_overwrite(self.target, id).await?;
+                self.target.ovirt("DELETE", &format!("disks/{id}"), &Value::Null).await?;
+            }
+        }
+        Ok(())
+    }
+}

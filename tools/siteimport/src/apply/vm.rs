@@ -1,0 +1,119 @@
+//! Creates a VM, or updates one that is before its cutover.
+
+use hostd_api::site_import::VmImportPhase;
+use ovirt::Tree;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::{Applier, UNCHANGED, target_error};
+use crate::error::if_found;
+use crate::inventory::{items, put, take};
+use crate::plan::digest;
+use crate::plan::draft::{Draft, VmRequests};
+use crate::plan::site::annotations;
+use crate::record::{self, Record};
+use crate::{Error, Result, Source};
+
+/// The VM's annotation with the digest of the requests that have been sent for it.
+const DIGEST: &str = "import/digest";
+
+pub(super) fn uuid(id: &str) -> Result<Uuid> {
+    id.parse().map_err(|_| Error::failed(format!("the source's id {id} is not a UUID")))
+}
+
+impl<S: Source> Applier<'_, S> {
+    pub(super) async fn write_vm(&self, draft: &Draft, requests: &VmRequests) -> Result<&'static str> {
+        let (id, vm) = (&draft.object.id, uuid(&draft.object.id)?);
+        let digest = digest(&json!([requests, draft.requests]).to_string());
+        let (record, current) = (Record::load(self.target, vm).await?, if_found(self.target.vm(vm).await)?);
+        let (mut disks, mut missing) = (Vec::new(), Vec::new());
+        for (disk, _) in &requests.disks {
+            let disk = uuid(disk.id())?;
+            disks.push(disk);
+            missing.extend(if_found(self.target.disk(disk).await)?.is_none().then_some(disk));
+        }
+        match record.as_ref().map(|it| it.phase) {
+            None if current.is_some() => {
+                return Err(Error::failed("a VM with its id has appeared here; run plan again"));
+            }
+            None | Some(VmImportPhase::Creating) => {}
+            Some(VmImportPhase::Copying) => {
+                let is_whole = current.is_some() && missing.is_empty();
+                if is_whole && annotations(self.target, &format!("vm/{id}")).await?.get(DIGEST) == Some(&digest) {
+                    self.bind(draft, id);
+                    return Ok(UNCHANGED);
+                }
+            }
+            Some(_) => return Err(Error::failed("its cutover has begun meanwhile; run apply again")),
+        }
+        self.reporter.activity(&draft.object.name, "creating", 0, 0);
+        record::begin(self.source, self.target, vm, requests.body.text("name"), &disks, &missing).await?;
+        self.bind(draft, id);
+        let former = record.iter().flat_map(|it| it.progress.disks.keys()).filter(|it| !disks.contains(it));
+        let written = async {
+            for disk in former {
+                self.remove_disk(id, *disk).await?;
+            }
+            self.define_vm(id, requests, current.is_some()).await?;
+            if let Some(template) = &requests.template {
+                let template = self.resolved_id(template)?;
+                ovirt::set_origin_template(&self.target.site(), id, &template).await.map_err(target_error)?;
+            }
+            self.send_all("", &draft.requests).await?;
+            self.annotate(&["v1", "vms", id, "annotations"], DIGEST, &digest).await?;
+            record::complete(self.target, vm, &requests.definition, &disks, requests.enables_tracking).await
+        };
+        written.await.inspect_err(|_| drop(self.ids.borrow_mut().remove(&draft.placeholder())))?;
+        Ok(if record.is_some_and(|it| !it.progress.definition.is_empty()) { "updated" } else { "created" })
+    }
+
+    /// Removes the copy of a disk that the VM no longer has on the source.
+    async fn remove_disk(&self, vm: &str, disk: Uuid) -> Result {
+        if if_found(self.target.disk(disk).await)?.is_none() {
+            return Ok(());
+        }
+        let path = format!("vms/{vm}/diskattachments/{disk}");
+        if_found(self.target.ovirt("DELETE", &path, &Value::Null).await)?;
+        let is_shared = |it: &Record| it.vm.to_string() != vm && it.progress.disks.contains_key(&disk);
+        if !Record::all(self.target).await?.iter().any(is_shared) {
+            crate::copy::cancel_overwrite(self.target, disk).await?;
+            self.target.ovirt("DELETE", &format!("disks/{disk}"), &Value::Null).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the VM `id` its settings and devices. The disks that it lacks are created empty.
+    pub(super) async fn define_vm(&self, id: &str, requests: &VmRequests, exists: bool) -> Result {
+        let (path, mut body) = (format!("vms/{id}"), self.resolved(&requests.body)?);
+        // It can name NICs.
+        let initialization = take(&mut body, "initialization");
+        if exists {
+            // An update merges the element, so the former settings are cleared first.
+            put(&mut body, "initialization", json!({}));
+            self.target.ovirt("PUT", &path, &body).await?;
+        } else {
+            put(&mut body, "id", id);
+            self.target.ovirt("POST", "vms", &body).await?;
+        }
+        let attachments = format!("{path}/diskattachments");
+        let attached = if exists { items(self.get(&attachments).await?) } else { Vec::new() };
+        for (disk, attachment) in &requests.disks {
+            let mut disk = self.resolved(disk)?;
+            if !self.ensure_disk(&disk).await? {
+                let id = take(&mut disk, "id");
+                ["storage_domains", "format", "sparse"].iter().for_each(|path| drop(take(&mut disk, path)));
+                self.target.ovirt("PUT", &format!("disks/{}", id.as_str().unwrap_or_default()), &disk).await?;
+            }
+            match attached.iter().find(|it| it.id() == attachment.text("disk/id")) {
+                Some(it) => self.target.ovirt("PUT", &format!("{attachments}/{}", it.id()), attachment).await?,
+                None => self.target.ovirt("POST", &attachments, attachment).await?,
+            };
+        }
+        self.send_all(&format!("{path}/"), &requests.devices).await?;
+        if initialization.is_object() {
+            let body = json!({"initialization": initialization, "os": {"type": body.at("os/type")}});
+            self.target.ovirt("PUT", &path, &body).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,242 @@
+//! Moves a group of VMs. No VM is released here before all of them are down and cut off on the source.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use hostd_api::simulation::Scenario;
+use hostd_api::site_import::VmImportPhase;
+use hostd_api::vm::VmStart;
+use jiff::Timestamp;
+use statemachine::view::VmStatus;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::claim::Claim;
+use crate::record::Cutover;
+use crate::source::{Connections, Power, PowerAction, SourceVm, Tracking};
+use crate::steps::{Run, VmResult};
+use crate::target::POLL_INTERVAL;
+use crate::throttle::Throttle;
+use crate::{Error, Result, Source};
+
+pub(crate) const POWER_POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const POWER_OFF_TIMEOUT: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(crate) fn not_running_or_down(power: &Power) -> Error {
+    let status = if let Power::Other(status) = power { status } else { "suspended" };
+    Error::failed(format!("it is {status} on the source; repeat the command when it is up or down"))
+}
+
+pub(crate) fn cutover_of(claim: &Claim<'_>) -> Result<Cutover> {
+    claim.record().progress.cutover.ok_or_else(|| Error::failed("its import record has no cutover; run `apply` again"))
+}
+
+async fn note(claim: &Claim<'_>, change: impl Fn(&mut Cutover)) -> Result {
+    claim.update(|record| record.progress.cutover.iter_mut().for_each(&change)).await
+}
+
+impl<S: Source> Run<'_, S> {
+    pub(crate) async fn cut_over(&self, group: &[Claim<'_>]) -> Result<Vec<VmResult>> {
+        let in_phase = |phase| group.iter().filter(move |it| it.record().phase == phase);
+        if in_phase(VmImportPhase::RollingBack).next().is_some() {
+            return Err(Error::failed("its rollback was interrupted; repeat `rollback` first"));
+        }
+        // The VMs are stopped only after all of them have passed the checks and are nearly up to date.
+        for claim in in_phase(VmImportPhase::Copying) {
+            self.source.check_cutover(claim.vm).await?;
+            self.copy_while_running(claim, false).await?;
+        }
+        try_join_all(in_phase(VmImportPhase::Copying).map(|claim| self.begin(claim))).await?;
+        let moving: Vec<_> = in_phase(VmImportPhase::CuttingOver).collect();
+        // A VM that is already here may have written the disks that it shares.
+        let mut copied: BTreeSet<Uuid> =
+            in_phase(VmImportPhase::Moved).flat_map(|it| it.record().progress.disks.into_keys()).collect();
+        self.take_from_source(&moving, &mut copied).await.map_err(|error| match error {
+            Error::Superseded => error,
+            _ => Error::failed(format!("{error}; the cutover is incomplete, so repeat `cutover` or run `rollback`")),
+        })?;
+        for claim in moving {
+            let moved = claim.update(|record| {
+                (record.phase, record.summary) = (VmImportPhase::Moved, "moved; `finish` ends the import".to_owned());
+            });
+            moved.await?;
+        }
+        Ok(futures::future::join_all(group.iter().map(|claim| self.start_here(claim))).await)
+    }
+
+    async fn begin(&self, claim: &Claim<'_>) -> Result {
+        let vm = self.unchanged_source_vm(claim).await?;
+        if !matches!(vm.power, Power::Running | Power::Down) {
+            return Err(not_running_or_down(&vm.power));
+        }
+        self.source.check_cutover(claim.vm).await?;
+        let was_running = vm.power == Power::Running;
+        if was_running {
+            self.check_placement(claim).await?;
+        }
+        let cutover = Cutover {
+            connections: vm.connections,
+            was_running,
+            down_since: None,
+            copied_run: None,
+            is_complete: false,
+        };
+        let begun = claim.update(|record| {
+            (record.phase, record.progress.cutover) = (VmImportPhase::CuttingOver, Some(cutover.clone()));
+            record.summary = "being cut over; if that was interrupted, repeat `cutover` or run `rollback`".to_owned();
+        });
+        begun.await
+    }
+
+    /// A VM that no host could start must keep running on the source.
+    async fn check_placement(&self, claim: &Claim<'_>) -> Result {
+        let mut simulated = self.target.client.rehearse(&Scenario::Start(claim.vm.to_string())).await?;
+        match simulated.vms.pop().and_then(|it| it.why) {
+            None => Ok(()),
+            Some(why) => Err(Error::failed(format!("it was not stopped, because it could not start here: {why}"))),
+        }
+    }
+
+    async fn take_from_source(&self, group: &[&Claim<'_>], copied: &mut BTreeSet<Uuid>) -> Result {
+        let stopped = try_join_all(group.iter().map(|claim| self.shut_down(claim))).await?;
+        let mut is_copied = true;
+        for (claim, vm) in group.iter().zip(&stopped) {
+            is_copied &= cutover_of(claim)?.copied_run.as_ref() == Some(&vm.last_run);
+        }
+        if !is_copied {
+            for (claim, vm) in group.iter().zip(&stopped) {
+                self.copy_last_changes(claim, vm, copied).await?;
+            }
+            for (claim, vm) in group.iter().zip(&stopped) {
+                note(claim, |cutover| cutover.copied_run = Some(vm.last_run.clone())).await?;
+            }
+        }
+        for claim in group {
+            self.cut_off(claim).await?;
+        }
+        Ok(())
+    }
+
+    async fn shut_down(&self, claim: &Claim<'_>) -> Result<SourceVm> {
+        let (mut deadline, mut requested) = (Instant::now() + self.options.shutdown_timeout, None);
+        self.reporter.activity(&claim.name, "shutting down on the source", 0, 0);
+        loop {
+            let (vm, is_late) = (self.unchanged_source_vm(claim).await?, Instant::now() >= deadline);
+            let action = match (&vm.power, requested) {
+                (Power::Down, _) => {
+                    let now = Timestamp::now();
+                    note(claim, |cutover| cutover.down_since = cutover.down_since.or(Some(now))).await?;
+                    return Ok(vm);
+                }
+                (Power::Suspended, _) => return Err(not_running_or_down(&vm.power)),
+                (_, None) => Some(PowerAction::Shutdown),
+                (_, Some(PowerAction::Shutdown)) if is_late && self.options.power_off => {
+                    deadline = Instant::now() + POWER_OFF_TIMEOUT;
+                    Some(PowerAction::PowerOff)
+                }
+                _ if is_late => {
+                    return Err(Error::failed(
+                        "its guest has not shut down in time; stop it on the source, or add --power-off",
+                    ));
+                }
+                _ => None,
+            };
+            if let Some(action) = action {
+                note(claim, |cutover| (cutover.down_since, cutover.copied_run) = (None, None)).await?;
+                self.source.set_power(claim.vm, action).await?;
+                requested = Some(action);
+            } else {
+                tokio::time::sleep(POWER_POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn copy_last_changes(&self, claim: &Claim<'_>, stopped: &SourceVm, copied: &mut BTreeSet<Uuid>) -> Result {
+        self.confirm_overwrite(claim).await?;
+        note(claim, |cutover| cutover.copied_run = None).await?;
+        // An interrupted cutover may have deactivated disks, which a backup would then omit.
+        let connections = Connections { disks: cutover_of(claim)?.connections.disks, ..stopped.connections.clone() };
+        self.source.set_connections(stopped, &connections).await?;
+        let (vm, unlimited) = (self.unchanged_source_vm(claim).await?, Throttle::new(None));
+        self.copy_tracked(claim, &vm, &unlimited, self.options.verify_all).await?;
+        for disk in vm.disks.iter().filter(|it| it.tracking != Tracking::On && copied.insert(it.id)) {
+            self.copy_disk(claim, disk, None, &unlimited, true).await?;
+        }
+        Ok(())
+    }
+
+    async fn cut_off(&self, claim: &Claim<'_>) -> Result {
+        self.reporter.activity(&claim.name, "disconnecting it on the source", 0, 0);
+        // Deactivating a disk under a running guest would damage it.
+        let vm = self.stopped_since_copy(claim).await?;
+        claim.update(|_| {}).await?;
+        self.source.set_connections(&vm, &Connections::default()).await?;
+        self.check_cut_off(claim).await
+    }
+
+    async fn stopped_since_copy(&self, claim: &Claim<'_>) -> Result<SourceVm> {
+        let vm = self.unchanged_source_vm(claim).await?;
+        match vm.power == Power::Down && cutover_of(claim)?.copied_run.as_ref() == Some(&vm.last_run) {
+            true => Ok(vm),
+            false => Err(Error::failed("it was started on the source after its last changes were copied")),
+        }
+    }
+
+    async fn check_cut_off(&self, claim: &Claim<'_>) -> Result {
+        match self.stopped_since_copy(claim).await?.connections == Connections::default() {
+            true => Ok(()),
+            false => Err(Error::failed("it has active disks, plugged NICs or high availability on the source")),
+        }
+    }
+
+    async fn start_here(&self, claim: &Claim<'_>) -> VmResult {
+        let started = async {
+            let cutover = cutover_of(claim)?;
+            if cutover.is_complete {
+                return Ok(("was already moved".to_owned(), None));
+            }
+            let (mut text, mut downtime_ms) = ("moved, and stopped as on the source".to_owned(), None);
+            if cutover.was_running {
+                let host = self.start(claim).await?;
+                let downtime = cutover.down_since.map(|since| Timestamp::now().duration_since(since).unsigned_abs());
+                let seconds = downtime.unwrap_or_default().as_secs_f64();
+                text = format!("moved, and started on {host} {seconds:.1} s after its shutdown");
+                downtime_ms = downtime.map(|it| it.as_millis() as u64);
+            }
+            let completed = claim.update(|record| {
+                record.summary.clone_from(&text);
+                record.progress.cutover.iter_mut().for_each(|it| it.is_complete = true);
+            });
+            completed.await.map(|()| (text, downtime_ms))
+        };
+        match started.await {
+            Ok((text, downtime_ms)) => VmResult { text: Ok(text), downtime_ms },
+            Err(error) => VmResult::of(Err(Error::failed(format!(
+                "it was moved, but not started: {error}; repeat `cutover` or run `rollback`"
+            )))),
+        }
+    }
+
+    /// Returns the name of the host.
+    async fn start(&self, claim: &Claim<'_>) -> Result<String> {
+        self.reporter.activity(&claim.name, "starting on this site", 0, 0);
+        if self.target.vm(claim.vm).await?.host.is_none() {
+            // The release may be from an earlier run, since which an operator can have reconnected the source.
+            self.check_cut_off(claim).await?;
+            self.target.client.vm_start(&claim.vm.to_string(), &VmStart::default()).await?;
+        }
+        let deadline = Instant::now() + START_TIMEOUT;
+        loop {
+            let vm = self.target.vm(claim.vm).await?;
+            if matches!(vm.status, VmStatus::PoweringUp | VmStatus::Up) {
+                return Ok(vm.host_name.unwrap_or_default());
+            }
+            if Instant::now() > deadline {
+                return Err(Error::failed(format!("it is not running yet; see `quorate vm why {}`", claim.name)));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Users, groups, roles and permissions. Nobody gets access to an object that they lack on the source, unless the
+//! operator overrides a warning.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hostd_api::site_import::PlanResult;
+use ovirt::Tree;
+use ovirt::plan::{EVERYONE, Support};
+use serde_json::{Value, json};
+
+use super::draft::{Action, Draft, Request};
+use super::infrastructure::data_center_of;
+use super::planner::{Place, Planner, Rule, spoken};
+use super::site::name_of;
+use crate::inventory::{Inventory, put};
+
+/// The engine lists an inherited permission as if it were on the object itself. So each kind precedes those that inherit
+/// from it, and a permission belongs to the first object that lists it.
+const OBJECTS: [(&str, &str); 11] = [
+    ("data_center", "datacenters"),
+    ("cluster", "clusters"),
+    ("storage_domain", "storagedomains"),
+    ("network", "networks"),
+    ("vnic_profile", "vnicprofiles"),
+    ("host", "hosts"),
+    ("quota", "quotas"),
+    ("template", "templates"),
+    ("vm_pool", "vmpools"),
+    ("vm", "vms"),
+    ("disk", "disks"),
+];
+
+pub(super) fn principals(planner: &mut Planner<'_>) {
+    for (kind, collection) in [("user", "users"), ("group", "groups")] {
+        planner.each(kind, collection, |planner, draft, object| principal(planner, draft, kind, collection, object));
+    }
+    let source = planner.source;
+    for object in source.list("roles").iter().filter(|it| it["mutable"] == "true") {
+        planner.one(Draft::of("role", object), |planner, draft| {
+            let role = with_permits(source, object);
+            let mut body = draft.writable("role", "", &role);
+            for permit in source.below("roles", object.id(), "permits").iter().filter(|it| !is_known(it)) {
+                draft.dropped("permits", permit.text("name"), "this release does not know the permit");
+            }
+            supported(draft, "permits", ovirt::plan::role(&role))?;
+            let permits = role.at("permits/permit").elements().iter().map(|it| json!({"id": it.id()}));
+            put(&mut body, "permits", json!({"permit": permits.collect::<Vec<_>>()}));
+            // A role of this site with the same name could permit more.
+            planner.place(draft, Place::top("role", "roles", false), body).map(drop)
+        });
+    }
+}
+
+fn supported(draft: &mut Draft, element: &str, support: Support) -> Rule {
+    match support {
+        Support::Kept => {}
+        Support::Changed(why) => draft.changed(element, "", &why),
+        Support::Dropped(why) => return Err(why),
+    }
+    Ok(())
+}
+
+fn is_known(permit: &Value) -> bool {
+    !matches!(ovirt::plan::role(&json!({"name": "any", "permits": {"permit": permit}})), Support::Dropped(_))
+}
+
+fn with_permits(source: &Inventory, role: &Value) -> Value {
+    let mut role = role.clone();
+    let permits: Vec<_> = source.below("roles", role.id(), "permits").iter().filter(|it| is_known(it)).collect();
+    put(&mut role, "permits", json!({"permit": permits}));
+    role
+}
+
+fn principal(
+    planner: &mut Planner<'_>,
+    draft: &mut Draft,
+    kind: &'static str,
+    collection: &'static str,
+    object: &Value,
+) -> Rule {
+    if object.id() == EVERYONE {
+        return Err("this site has no group of all users".to_owned());
+    }
+    let name = name_of(kind, object);
+    let directory = name.rsplit('@').next().unwrap_or_default();
+    let is_local = directory == statemachine::state::Account::LOCAL;
+    let is_named = |it: &Value| it.text("name").trim_end_matches("-authz").eq_ignore_ascii_case(directory);
+    if !is_local && !planner.site.all("domain").iter().any(is_named) {
+        planner.manual_step(format!("Run `quorate directory set-ldap {directory}`, and run plan again."));
+        return Err(format!("this site lacks the directory {directory}"));
+    }
+    let mut body = draft.writable(kind, "", object);
+    put(&mut body, "domain", json!({"name": object.at("domain/name")}));
+    if !object.text("domain/id").is_empty() {
+        draft.changed("domain/id", "", "the directory has another id here");
+    }
+    if planner.place(draft, Place::top(kind, collection, true), body)? && kind == "user" {
+        let keys = planner.source.below("users", object.id(), "sshpublickeys").iter();
+        let keys = keys.map(|it| json!({"content": it["content"]})).collect();
+        draft.add(format!("users/{}/sshpublickeys", draft.placeholder()), &["content"], keys);
+        if is_local {
+            draft.dropped("password", "", "the source does not return passwords");
+            planner.manual_step(format!("Run `quorate user set {name} --password`."));
+        }
+    }
+    for group in
+        planner.source.below("users", object.id(), "groups").iter().filter(|it| is_local && it.id() != EVERYONE)
+    {
+        draft.dropped("groups", group.text("name"), "set the members of a local group with `quorate user set --group`");
+        planner
+            .manual_step(format!("Add user {name} to group {} with `quorate user set --group`.", group.text("name")));
+    }
+    super::groups::assign_tags(planner, draft, collection);
+    Ok(())
+}
+
+struct Grant<'a> {
+    permission: &'a Value,
+    /// `system`, or one of [`OBJECTS`].
+    kind: &'static str,
+    collection: &'static str,
+    object: &'a Value,
+}
+
+fn grants(source: &Inventory) -> Vec<Grant<'_>> {
+    let of_system = |permission| Grant { permission, kind: "system", collection: "", object: &Value::Null };
+    let mut all: Vec<_> = source.list("permissions").iter().map(of_system).collect();
+    for (kind, collection) in OBJECTS {
+        let paths = match kind {
+            "quota" => source.list("datacenters").iter().map(|it| format!("datacenters/{}/quotas", it.id())).collect(),
+            _ => vec![collection.to_owned()],
+        };
+        for (path, object) in paths.iter().flat_map(|path| source.list(path).iter().map(move |it| (path, it))) {
+            let listed = source.below(path, object.id(), "permissions").iter();
+            all.extend(listed.map(|permission| Grant { permission, kind, collection, object }));
+        }
+    }
+    let mut seen = BTreeSet::new();
+    all.retain(|it| seen.insert(it.permission.id()));
+    all
+}
+
+/// The ids of the VMs that have permissions of their own.
+pub(super) fn assigned_vms(source: &Inventory) -> BTreeSet<&str> {
+    grants(source).into_iter().filter(|it| it.kind == "vm").map(|it| it.object.id()).collect()
+}
+
+pub(super) fn permissions(planner: &mut Planner<'_>) {
+    let source = planner.source;
+    let role_of = |grant: &Grant<'_>| with_permits(source, source.find("roles", grant.permission.text("role/id")));
+    let mut all: Vec<_> = grants(source).into_iter().map(|grant| (role_of(&grant), grant)).collect();
+    all.sort_by_cached_key(|(role, it)| (std::cmp::Reverse(ovirt::plan::rank(role, it.kind)), it.permission.id()));
+    let scaffolds: BTreeSet<_> =
+        source.list("templates").iter().map(|it| super::templates::scaffold_id(it.id())).collect();
+    let is_imported = |id: &str| planner.site.imports.get(id).is_some_and(|it| it.source == planner.plan.source);
+    let has_other_vms = planner.site.all("vm").iter().any(|it| !is_imported(it.id()) && !scaffolds.contains(it.id()));
+    let mut ranked = BTreeMap::new();
+    for (role, grant) in all {
+        let holder = if grant.permission["user"].is_null() { ("group", "groups") } else { ("user", "users") };
+        let holder_id = grant.permission[holder.0].id();
+        let holder_name =
+            if holder_id == EVERYONE { "Everyone".into() } else { name_of(holder.0, source.find(holder.1, holder_id)) };
+        let on = format!("{} {}", spoken(grant.kind), grant.object.text("name"));
+        let name = format!("{} for {holder_name} on {}", role.text("name"), on.trim_end());
+        let key = (holder.0, holder_id, grant.kind, grant.object.id());
+        planner.one(Draft::new("permission", grant.permission.id(), &name), |planner, draft| {
+            let holder_id = planner.require(draft, holder.0, holder_id)?;
+            let body = json!({holder.0: {"id": holder_id}});
+            permission(planner, draft, &grant, &role, body)?;
+            if let Some(higher) = ranked.get(&key).filter(|_| ovirt::plan::rank(&role, grant.kind).is_some()) {
+                return Err(format!("the role {higher} on the same object covers it"));
+            }
+            if has_other_vms && !planner.is_created(grant.kind, grant.object.id()) {
+                draft.warn(PlanResult::Changed, "object", "it also covers what this site had before the import");
+            }
+            Ok(())
+        });
+        let is_granted =
+            planner.drafts.last().is_some_and(|it| !it.object.skip && it.object.result != PlanResult::Dropped);
+        if is_granted && ovirt::plan::rank(&role, grant.kind).is_some() {
+            ranked.insert(key, role.text("name").to_owned());
+        }
+    }
+}
+
+/// The engine shows the holder of a user role only some objects, whereas every role here includes `viewer`.
+fn note_wider_access(draft: &mut Draft, role: &Value, kind: &str) {
+    if role["administrative"] != "false" {
+        return;
+    }
+    let rank = ovirt::plan::rank(role, kind);
+    // The permits for existing VMs. Those that only create objects show no VM.
+    let is_for_vms = |permit: &Value| matches!(permit.id().parse::<u16>(), Ok(2..=15 | 17..=23));
+    let shows_vms = match role["mutable"] == "true" {
+        true => role.at("permits/permit").elements().iter().any(is_for_vms),
+        false => !["PowerUserRole", "VmCreator"].contains(&role.text("name")),
+    };
+    let warning = match kind {
+        "system" => Some("here it also shows all hosts, users, events and VMs"),
+        "data_center" | "cluster" if !shows_vms => Some("here it also shows the VMs of others, with their scripts"),
+        "template" if rank >= Some(2) => Some("here it also permits creating VMs in the cluster Default"),
+        _ => None,
+    };
+    if let Some(warning) = warning {
+        draft.warn(PlanResult::Changed, "role", warning);
+    }
+    if rank >= Some(2) && ["system", "data_center", "cluster", "vm_pool", "vm"].contains(&kind) {
+        draft.changed("role", "", "here it also permits migration, the serial console and `quorate vm ssh`");
+    }
+}
+
+fn permission(planner: &Planner<'_>, draft: &mut Draft, grant: &Grant<'_>, role: &Value, mut body: Value) -> Rule {
+    let (kind, id) = (grant.kind, grant.object.id());
+    if role.id().is_empty() {
+        return Err("the source does not list its role".to_owned());
+    }
+    supported(draft, "role", ovirt::plan::permission(role, kind))?;
+    note_wider_access(draft, role, kind);
+    let role =
+        if role["mutable"] == "true" { planner.require(draft, "role", role.id())? } else { role.id().to_owned() };
+    put(&mut body, "role/id", role);
+    let mut path = "permissions?partial=true".to_owned();
+    if kind != "system" {
+        path = format!("{}/{}/{path}", grant.collection, planner.require(draft, kind, id)?);
+        // A role on a profile is one on its network.
+        let (kind, id) = if kind == "vnic_profile" { ("network", grant.object.text("network/id")) } else { (kind, id) };
+        let here = planner.here(kind, id).id();
+        let is_foreign = |it: &Value| {
+            it.text("data_center/id") != id
+                && planner.reference("cluster", it.id()).is_some()
+                && data_center_of(planner, it.id()) == here
+        };
+        let is_wider = kind == "data_center" && planner.source.list("clusters").iter().any(is_foreign);
+        if is_wider || kind != "vm" && planner.users_of(kind, here) > 1 {
+            return Err(format!("the mappings merge its {} with others, which it does not cover", spoken(kind)));
+        }
+    }
+    draft.changed("id", "", "permissions get new ids");
+    // What was revoked here since the cutover must stay revoked.
+    match planner.site.imports.get(id).is_some_and(|it| kind == "vm" && !it.is_before_cutover()) {
+        true => draft.action = Action::Leave,
+        false => {
+            draft.requests.push(Request::Add { path, key: &["role/id", "user/id", "group/id"], items: vec![body] })
+        }
+    }
+    Ok(())
+}

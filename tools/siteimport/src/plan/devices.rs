@@ -1,0 +1,212 @@
+//! The disks, NICs and other devices of a VM or template.
+
+use hostd_api::site_import::PlanResult;
+use ovirt::Tree;
+use serde_json::{Value, json};
+
+use super::draft::{Draft, Request, VmRequests};
+use super::infrastructure::{data_center_of, owner};
+use super::networks::lost_isolation;
+use super::planner::{Planner, Rule};
+use super::site::name_of;
+use crate::inventory::{ZERO_ID, number, put, take};
+
+/// The VM or template on the source.
+#[derive(Clone, Copy)]
+pub(super) struct Owner<'a> {
+    pub(super) collection: &'static str,
+    pub(super) id: &'a str,
+    pub(super) cluster: &'a str,
+}
+
+/// The data that a guest can read from a disk. `actual_size` is only that of its top layer.
+pub(super) fn data_bytes(disk: &Value) -> u64 {
+    let size = number(disk, "provisioned_size").unwrap_or(0);
+    ["actual_size", "total_size"].iter().filter_map(|path| number(disk, path)).max().map_or(size, |it| it.min(size))
+}
+
+/// The request that creates a disk. Its first storage domain determines that here.
+pub(super) fn disk(planner: &Planner<'_>, draft: &mut Draft, prefix: &str, object: &Value) -> Rule<Value> {
+    let name = name_of("disk", object);
+    if number(object, "provisioned_size").is_none_or(|bytes| bytes == 0) {
+        return Err(format!("the source does not report the size of disk {name}"));
+    }
+    let mut body = draft.writable("disk", prefix, object);
+    let domains = take(&mut body, "storage_domains");
+    let (domains, single) = (domains["storage_domain"].elements(), take(&mut body, "storage_domain"));
+    let domain = planner.require(draft, "storage_domain", domains.first().unwrap_or(&single).id())?;
+    if domains.len() > 1 {
+        draft.changed(&format!("{prefix}storage_domains"), "", "a disk is on one domain");
+    }
+    put(&mut body, "storage_domains/storage_domain/id", domain);
+    put(&mut body, "id", object.id());
+    if number(object, "provisioned_size") < Some(1 << 20) {
+        draft.replace(&mut body, prefix, "provisioned_size", &(1 << 20).to_string(), "a disk has at least 1 MiB");
+    }
+    if !take(&mut body, "quota").id().is_empty() {
+        draft.dropped(&format!("{prefix}quota"), "", "a disk counts toward the quota of its VM");
+    }
+    if !take(&mut body, "disk_profile").id().is_empty() {
+        draft.changed(
+            &format!("{prefix}disk_profile"),
+            "",
+            "it gets the default profile of its domain, without limits",
+        );
+    }
+    if object["status"] == "illegal" {
+        draft.warn(PlanResult::Changed, &format!("{prefix}status"), "the disk is illegal, so it cannot be downloaded");
+    }
+    Ok(body)
+}
+
+pub(super) fn all(planner: &mut Planner<'_>, draft: &mut Draft, of: Owner<'_>) -> Rule<VmRequests> {
+    let source = planner.source;
+    for name in ["diskattachments", "nics"] {
+        let is_needed = of.collection == "vms" || name != "nics";
+        if is_needed && !source.is_read(&format!("{}/{}/{name}", of.collection, of.id)) {
+            return Err(format!("the source does not list its {name}"));
+        }
+    }
+    let (below, mut requests) = (|name| source.below(of.collection, of.id, name), VmRequests::default());
+    // The engine's order is arbitrary, and the guest sees the bootable disk first.
+    let mut attachments: Vec<_> = below("diskattachments").iter().collect();
+    attachments.sort_by_key(|it| {
+        (
+            it["bootable"] != "true",
+            it.text("logical_name").is_empty(),
+            it.text("logical_name"),
+            source.find("disks", it.id()).text("name"),
+            it.id(),
+        )
+    });
+    for it in attachments {
+        requests.disks.extend(attachment(planner, draft, of, it)?);
+    }
+    let mut nics: Vec<_> = below("nics").iter().collect();
+    nics.sort_by_key(|it| (it.text("name").len(), it.text("name")));
+    let items = nics.into_iter().map(|it| nic(planner, draft, of, it)).collect();
+    requests.devices.push(Request::Replace { path: "nics".to_owned(), key: &["id"], items });
+    for cdrom in below("cdroms") {
+        let file = cdrom.text("file/id");
+        let medium = planner.reference("disk", file);
+        if medium.is_none() && !file.is_empty() {
+            draft.dropped("cdroms/file", file, "the image is not imported, so the drive is empty");
+        }
+        let body = json!({"file": medium.unwrap_or(json!({"id": ""}))});
+        requests.devices.push(Request::Put { path: format!("cdroms/{ZERO_ID}"), body });
+    }
+    let watchdogs: Vec<_> = below("watchdogs").iter().map(|it| draft.writable("watchdog", "watchdogs/", it)).collect();
+    if watchdogs.iter().any(|it| it["action"] == "dump") {
+        draft.changed("watchdogs/action", "dump", "the guest gets an NMI, and writes the dump itself");
+    }
+    let consoles =
+        below("graphicsconsoles").iter().map(|it| draft.writable("graphics_console", "graphics_consoles/", it));
+    let lists: [(_, &[&str], Vec<_>); 3] = [
+        ("watchdogs", &["model"], watchdogs),
+        ("graphicsconsoles", &["protocol"], consoles.collect()),
+        ("numanodes", &["index"], numa_nodes(draft, source.find("vms", of.id), below("numanodes"))),
+    ];
+    for (path, key, items) in lists.into_iter().filter(|(.., items)| !items.is_empty()) {
+        requests.devices.push(Request::Replace { path: path.to_owned(), key, items });
+    }
+    for (name, element) in [("hostdevices", "host_devices"), ("mediateddevices", "mediated_devices")] {
+        for device in below(name) {
+            draft.dropped(element, device.text("name"), "give the VM a device of a mapping of this site");
+            planner.manual_step(format!("Give {} its host devices before its cutover.", draft.object.name));
+        }
+    }
+    Ok(requests)
+}
+
+fn attachment(planner: &Planner<'_>, draft: &mut Draft, of: Owner<'_>, it: &Value) -> Rule<Option<(Value, Value)>> {
+    let object = planner.source.find("disks", it.id());
+    if object.is_null() {
+        return Err(format!("the source does not list its disk {}", it.id()));
+    }
+    let name = name_of("disk", object);
+    if !object["lun_storage"].is_null() || !["", "image"].contains(&object.text("storage_type")) {
+        let why = "a direct LUN or an external volume is not copied; attach it with `quorate vm hotplug`";
+        draft.warn(PlanResult::Dropped, &format!("disks/{name}"), why);
+        return Ok(None);
+    }
+    if !it.at("disk/snapshot").is_null() {
+        return Err(format!("it has a snapshot of disk {name} attached; detach that first"));
+    }
+    // An engine shows the attachment of a snapshot's disk like that of the disk itself.
+    if object["shareable"] != "true" && it["read_only"] != "true" && planner.source.disk_users.get(it.id()) > Some(&1) {
+        return Err(format!("disk {name} is attached to several VMs, as during a backup; detach its snapshot first"));
+    }
+    let prefix = format!("disks/{name}/");
+    let disk = disk(planner, draft, &prefix, object)?;
+    let domain = planner.site_id(disk.text("storage_domains/storage_domain/id"));
+    if planner.site.by_id("storage_domain", domain).is_some_and(|it| owner(it) != data_center_of(planner, of.cluster)) {
+        return Err(format!(
+            "disk {name} is mapped to another data center than its cluster; change one of the mappings"
+        ));
+    }
+    let mut body = draft.writable("disk_attachment", &prefix, &it.clone().merged(json!({"disk": null})));
+    put(&mut body, "disk", json!({"id": it.id()}));
+    let is_sata = ["ide", "sata"].contains(&body.text("interface"));
+    if body["interface"] == "spapr_vscsi" || is_sata && body["read_only"] == "true" {
+        draft.replace(&mut body, &prefix, "interface", "virtio_scsi", "this site has no such disk on that bus");
+    } else if body["interface"] == "ide" {
+        draft.changed(&format!("{prefix}interface"), "ide", "the guest sees a SATA disk");
+    }
+    Ok(Some((disk, body)))
+}
+
+fn nic(planner: &Planner<'_>, draft: &mut Draft, of: Owner<'_>, object: &Value) -> Value {
+    let prefix = &format!("nics/{}/", object.text("name"));
+    let mut body = draft.writable("nic", prefix, object);
+    put(&mut body, "id", object.id());
+    match object.text("interface") {
+        "" | "virtio" | "e1000e" => {}
+        model @ ("e1000" | "rtl8139") => {
+            draft.changed(&format!("{prefix}interface"), model, "the guest sees an e1000e")
+        }
+        _ => draft.replace(&mut body, prefix, "interface", "virtio", "this site lacks the model"),
+    }
+    let profile = object.text("vnic_profile/id");
+    let reference = planner.reference("vnic_profile", profile);
+    if reference.is_none() && !profile.is_empty() {
+        draft.dropped(
+            &format!("{prefix}vnic_profile"),
+            profile,
+            "the profile is not imported, so the NIC is not connected",
+        );
+    }
+    if profile.is_empty() {
+        draft.changed(&format!("{prefix}vnic_profile"), "", "the guest does not see a NIC until it has a profile");
+    }
+    if let Some(why) = lost_isolation(planner, profile).filter(|_| reference.is_some()) {
+        draft.replace(&mut body, prefix, "linked", "false", why);
+    }
+    put(&mut body, "vnic_profile", reference.unwrap_or(json!("")));
+    for it in planner.source.list(&format!("{}/{}/nics/{}/networkfilterparameters", of.collection, of.id, object.id()))
+    {
+        draft.dropped(&format!("{prefix}network_filter_parameters"), it.text("name"), "the filter has no parameters");
+    }
+    body
+}
+
+/// Here the nodes divide the vCPUs and the memory evenly.
+fn numa_nodes(draft: &mut Draft, vm: &Value, nodes: &[Value]) -> Vec<Value> {
+    let mut nodes: Vec<_> = nodes.iter().collect();
+    nodes.sort_by_key(|it| number(it, "index"));
+    let count = nodes.len() as u64;
+    let vcpus = ["sockets", "cores", "threads"].map(|it| number(&vm["cpu"]["topology"], it).unwrap_or(1));
+    let (vcpus, memory) = (vcpus.into_iter().fold(1, u64::saturating_mul), number(vm, "memory").unwrap_or(0) >> 20);
+    let is_even = |(index, node): (u64, &&Value)| {
+        let mut cores: Vec<_> =
+            node.at("cpu/cores/core").elements().iter().filter_map(|it| number(it, "index")).collect();
+        cores.sort_unstable();
+        let own = vcpus / count;
+        let has_share = number(node, "memory").and_then(|it| it.checked_mul(count)) == Some(memory);
+        has_share && vcpus.is_multiple_of(count) && cores.into_iter().eq(index * own..(index + 1) * own)
+    };
+    if !(0..).zip(&nodes).all(is_even) {
+        draft.dropped("numa_nodes", "", "the nodes of a VM have equal shares of its memory and consecutive vCPUs");
+        return Vec::new();
+    }
+    nodes.into_iter().map(|it| draft.writable("vm_numa_node", "numa_nodes/", it)).collect()
+}

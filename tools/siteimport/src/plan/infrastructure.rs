@@ -1,0 +1,212 @@
+//! Data centers, MAC pools, clusters, QoS, storage domains, hosts, and what has no counterpart here.
+
+use std::collections::BTreeMap;
+
+use ovirt::Tree;
+use serde_json::{Value, json};
+use statemachine::storage::format_size;
+
+use super::draft::{Action, Draft};
+use super::planner::{Place, Planner, Rule, suffixed};
+use crate::inventory::{number, put, take};
+
+const PROVIDER: &str = "external providers are not supported";
+const DROPPED: [(&str, &str, &str); 5] = [
+    (
+        "disk_profile",
+        "diskprofiles",
+        "each storage domain has its default profile; create others if you need their limits",
+    ),
+    ("cpu_profile", "cpuprofiles", "each cluster has one profile, without a limit"),
+    ("provider", "externalhostproviders", PROVIDER),
+    ("provider", "openstackimageproviders", PROVIDER),
+    ("provider", "openstacknetworkproviders", PROVIDER),
+];
+
+pub(super) fn all(planner: &mut Planner<'_>) {
+    planner.each("bookmark", "bookmarks", |planner, draft, object| {
+        let body = draft.writable("bookmark", "", object);
+        planner.place(draft, Place::top("bookmark", "bookmarks", true), body).map(drop)
+    });
+    planner.each("mac_pool", "macpools", mac_pool);
+    planner.each("data_center", "datacenters", |planner, draft, object| {
+        let mut body = draft.writable("data_center", "", object);
+        planner.refer(draft, &mut body, "mac_pool", "mac_pool");
+        planner.place(draft, Place::top("data_center", "datacenters", true), body).map(drop)
+    });
+    planner.each("cluster", "clusters", cluster);
+    for data_center in planner.source.list("datacenters") {
+        let path = format!("datacenters/{}", data_center.id());
+        planner.each("qos", &format!("{path}/qoss"), |planner, draft, object| {
+            let scope = &planner.require(draft, "data_center", data_center.id())?;
+            let (body, collection) = (draft.writable("qos", "", object), &format!("datacenters/{scope}/qoss"));
+            planner.place(draft, Place { kind: "qos", collection, scope, may_merge: true }, body).map(drop)
+        });
+        let why = "each host logs in to all portals of a domain";
+        planner.each("iscsi_bond", &format!("{path}/iscsibonds"), |_, _, _| Err(why.to_owned()));
+    }
+    planner.each("storage_domain", "storagedomains", storage_domain);
+    planner.each("host", "hosts", host);
+    for (kind, collection, why) in DROPPED {
+        planner.each(kind, collection, |_, _, _| Err(why.to_owned()));
+    }
+}
+
+fn mac_pool(planner: &mut Planner<'_>, draft: &mut Draft, object: &Value) -> Rule {
+    let (mut body, own) = (draft.writable("mac_pool", "", object), planner.own("mac_pool", "", object.id()));
+    let other = planner.site.by_name("mac_pool", "", object.text("name"));
+    if other.is_some_and(|it| Some(it) != own && it.at("ranges/range") != object.at("ranges/range")) {
+        let name = suffixed(object.text("name"), object.id());
+        draft.replace(&mut body, "", "name", &name, "the pool with this name has other ranges here");
+    }
+    planner.place(draft, Place::top("mac_pool", "macpools", true), body).map(drop)
+}
+
+fn cluster(planner: &mut Planner<'_>, draft: &mut Draft, object: &Value) -> Rule {
+    if !["", "undefined", "x86_64"].contains(&object.text("cpu/architecture")) {
+        return Err("hosts are x86-64".to_owned());
+    }
+    let (name, mut body) =
+        (planner.mapping(draft, object.text("name").to_owned()), draft.writable("cluster", "", object));
+    draft.replace(&mut body, "", "name", &name, "the plan maps it");
+    planner.refer(draft, &mut body, "data_center", "data_center");
+    planner.refer(draft, &mut body, "mac_pool", "mac_pool");
+    if object.text("cpu/type").is_empty() {
+        take(&mut body, "cpu");
+        draft.changed("cpu", "", "the cluster has the CPU that its x86-64 hosts have in common");
+    }
+    let policy = take(&mut body, "scheduling_policy");
+    let policy_name =
+        [&policy, planner.source.find("schedulingpolicies", policy.id())].map(|it| it.text("name")).concat();
+    match planner.site.by_name("scheduling_policy", "", &policy_name) {
+        Some(known) => {
+            if known.id() != policy.id() {
+                draft.changed("scheduling_policy/id", policy.id(), "the policy with this name has another id here");
+            }
+            put(&mut body, "scheduling_policy/name", known.text("name"));
+        }
+        None if policy.id().is_empty() => {}
+        None => draft.dropped("scheduling_policy", &policy_name, "this site lacks the policy; the default applies"),
+    }
+    planner.place(draft, Place::top("cluster", "clusters", true), body)?;
+    let id = planner.here("cluster", object.id()).id();
+    if !planner.site.all("host").iter().any(|it| it.text("cluster/id") == id) {
+        planner.manual_step(format!("Give cluster {name} hosts, or map it to a cluster that has some."));
+    }
+    Ok(())
+}
+
+/// The id of the data center that a cluster of the source has here.
+pub(super) fn data_center_of<'a>(planner: &'a Planner<'_>, cluster: &str) -> &'a str {
+    match planner.here("cluster", cluster).text("data_center/id") {
+        "" => planner.site.all("data_center").first().map_or("", Tree::id),
+        id => planner.site_id(id),
+    }
+}
+
+/// Of a storage domain.
+pub(super) fn owner(domain: &Value) -> &str {
+    domain.at("data_centers/data_center").elements().first().map_or("", Tree::id)
+}
+
+fn storage_domain(planner: &mut Planner<'_>, draft: &mut Draft, object: &Value) -> Rule {
+    let name = object.text("name");
+    match object.text("type") {
+        "data" => {}
+        "iso" => {
+            planner.manual_step(format!("Upload the images of the ISO domain {name} that you still need."));
+            return Err("the API cannot download from an ISO domain".to_owned());
+        }
+        other => return Err(format!("it has the type {other}, and only data domains are copied")),
+    }
+    // The disks of a VM must be in the data center of its cluster.
+    let mut clusters = planner.source.list("clusters").iter().filter(|it| it.text("data_center/id") == owner(object));
+    let wanted = clusters.next().map(|it| data_center_of(planner, it.id()));
+    let is_usable = |it: &&Value| it["type"] == "data" && it["status"] != "unattached";
+    let domains: Vec<_> = planner.site.all("storage_domain").iter().filter(is_usable).cloned().collect();
+    let rank = |it: &&Value| {
+        (Some(owner(it)) == wanted, it["name"] == name, it.text("storage/type") != "localfs", number(it, "available"))
+    };
+    let default = domains.iter().max_by_key(rank).map_or("", |it| it.text("name")).to_owned();
+    let target = planner.mapping(draft, default);
+    let Some(domain) = domains.iter().find(|it| it["name"] == target) else {
+        planner.manual_step(format!("Map storage domain {name} to a data domain of this site, or skip it."));
+        return Err("it is not mapped to a data domain of this site".to_owned());
+    };
+    draft.changed("", "", "its disks are copied to the domain that it is mapped to, whose settings stay");
+    // Which domain has the id depends on the mapping, and an edit of that alone should need no new plan.
+    let notes = draft.object.notes.clone();
+    planner.use_existing(draft, domain.id());
+    draft.object.notes = notes;
+    draft.changed("id", "", "of the domains that are mapped to one, the first passes on its id");
+    Ok(())
+}
+
+fn host(planner: &mut Planner<'_>, draft: &mut Draft, object: &Value) -> Rule {
+    let (name, address) = (object.text("name"), object.text("address"));
+    let short = |name: &str| name.split('.').next().unwrap_or_default().to_lowercase();
+    let (hosts, is_address) = (planner.site.all("host"), name.parse::<std::net::IpAddr>().is_ok());
+    let by_short_name: Vec<_> =
+        hosts.iter().filter(|it| !is_address && short(it.text("name")) == short(name)).collect();
+    let by_name =
+        planner.site.by_name("host", "", name).or(by_short_name.first().copied().filter(|_| by_short_name.len() == 1));
+    let found = by_name.or(hosts.iter().find(|it| !address.is_empty() && it["address"] == address)).cloned();
+    for agent in planner.source.below("hosts", object.id(), "fenceagents") {
+        let (kind, address, user) = (agent.text("type"), agent.text("address"), agent.text("username"));
+        draft.dropped("agents", kind, "the source does not return the password of a fence agent");
+        planner.manual_step(format!("Give host {name} its fence device: {kind} at {address}, with the user {user}."));
+    }
+    let Some(found) = found else {
+        planner
+            .manual_step(format!("Join host {name} with `quorate join` once it is free, and repeat plan and apply."));
+        return Err("no host of this site has its name or address".to_owned());
+    };
+    draft.changed("", "", &format!("it is this site's host {}, whose settings stay", found.text("name")));
+    planner.use_existing(draft, found.id());
+    super::groups::assign_tags(planner, draft, "hosts");
+    Ok(())
+}
+
+/// Those of `hosts` that are in the cluster here.
+pub(super) fn hosts_in(
+    planner: &Planner<'_>,
+    draft: &mut Draft,
+    element: &str,
+    cluster: &str,
+    hosts: &[Value],
+) -> Value {
+    let cluster = planner.here("cluster", cluster).id();
+    let is_elsewhere = |it: &Value| {
+        Some(planner.here("host", it.id())).is_some_and(|it| !it.is_null() && it.text("cluster/id") != cluster)
+    };
+    let (elsewhere, rest): (Vec<_>, Vec<_>) = hosts.iter().cloned().partition(is_elsewhere);
+    elsewhere.iter().for_each(|it| draft.dropped(element, it.id(), "the host is in another cluster here"));
+    json!(planner.members(draft, element, "host", &rest))
+}
+
+/// Lists the domains that lack the space for the disks that are still to be created.
+pub(super) fn report_space(planner: &mut Planner<'_>) {
+    let mut needed = BTreeMap::<String, u64>::new();
+    let existing: std::collections::BTreeSet<_> = planner.site.all("disk").iter().map(Tree::id).collect();
+    for draft in planner.drafts.iter().filter(|it| !it.object.skip) {
+        let disks: Vec<_> = match &draft.action {
+            Action::Disk(it) => vec![&it.body],
+            Action::Template(_, vm) | Action::Vm(vm) => vm.disks.iter().map(|(disk, _)| disk).collect(),
+            _ => continue,
+        };
+        for disk in disks.into_iter().filter(|it| !existing.contains(it.id())) {
+            let domain = planner.site_id(disk.text("storage_domains/storage_domain/id"));
+            let size = if disk["sparse"] == "false" { number(disk, "provisioned_size") } else { None };
+            let bytes = size.unwrap_or(super::devices::data_bytes(planner.source.find("disks", disk.id())));
+            let sum = needed.entry(domain.to_owned()).or_default();
+            *sum = sum.saturating_add(bytes);
+        }
+    }
+    for (id, bytes) in needed {
+        let domain = planner.site.by_id("storage_domain", &id).unwrap_or(&Value::Null);
+        if let Some(free) = number(domain, "available").filter(|free| *free < bytes) {
+            let (name, bytes, free) = (domain.text("name"), format_size(bytes), format_size(free));
+            planner.manual_step(format!("Extend storage domain {name}: it needs {bytes}, and {free} are free."));
+        }
+    }
+}

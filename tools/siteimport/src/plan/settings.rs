@@ -1,0 +1,156 @@
+//! The elements of a VM, template or instance type. A value that this site rejects becomes the nearest safe one.
+
+use ovirt::Tree;
+use serde_json::Value;
+use statemachine::state::VmSpec;
+
+use super::draft::Draft;
+use super::planner::Planner;
+use crate::inventory::{number, put, take};
+
+const MIB: u64 = 1 << 20;
+const NOTE_MAX_BYTES: usize = 1024;
+const UTC_NAMES: [&str; 6] = ["", "Etc/GMT", "Etc/UTC", "UTC", "GMT Standard Time", "Greenwich Standard Time"];
+
+/// `body` has the writable elements of a VM or template in `cluster`.
+pub(super) fn fit(planner: &mut Planner<'_>, draft: &mut Draft, body: &mut Value, cluster: &Value) {
+    let below = |name| planner.source.below(&format!("{}s", draft.object.kind), &draft.object.id, name).len();
+    let devices = below("diskattachments") + below("nics");
+    firmware(planner, draft, body, cluster, devices);
+    sizes(draft, body);
+    serial_number(draft, body, cluster);
+    for path in ["description", "comment"] {
+        let mut line = body.text(path).replace(char::is_control, " ").trim().to_owned();
+        line.truncate(line.floor_char_boundary(NOTE_MAX_BYTES));
+        if line != body.text(path) {
+            draft.changed(path, "", &format!("it becomes one line of at most {NOTE_MAX_BYTES} bytes"));
+            put(body, path, line);
+        }
+    }
+    let zone = body.text("time_zone/name").to_owned();
+    if !UTC_NAMES.contains(&&*zone) {
+        draft.changed("time_zone/name", &zone, "the clock has a fixed offset, without daylight saving time");
+    }
+    if body.text("high_availability/priority") == "0" {
+        draft.replace(body, "", "high_availability/priority", "1", "1 is the lowest priority");
+    }
+    if body["cpu_pinning_policy"] == "manual" || body["cpu_pinning_policy"] == "resize_and_pin_numa" {
+        draft.replace(body, "", "cpu_pinning_policy", "none", "vCPUs are not pinned to given CPUs");
+    }
+    if body.text("cpu/mode") == "host_model" {
+        draft.replace(body, "", "cpu/mode", "custom", "the guest gets the CPU of its cluster");
+    }
+    initialization(planner, draft, body);
+}
+
+fn firmware(planner: &mut Planner<'_>, draft: &mut Draft, body: &mut Value, cluster: &Value, devices: usize) {
+    let given = body.text("bios/type").to_owned();
+    // Without either, the engine is older than UEFI guests.
+    let effective = [&given, cluster.text("bios_type")].into_iter().find(|it| !["", "cluster_default"].contains(it));
+    match effective.filter(|it| it.starts_with("q35_")) {
+        Some(firmware) => draft.replace(body, "", "bios/type", firmware, "it is the cluster's"),
+        None if devices < VmSpec::MAX_TRANSITIONAL => {
+            draft.changed(
+                "bios/type",
+                &given,
+                "the chipset is Q35 with transitional virtio, so NICs can get new names",
+            );
+            put(body, "bios/type", "i440fx_sea_bios");
+        }
+        None => draft.replace(body, "", "bios/type", "q35_sea_bios", "it has too many devices for transitional virtio"),
+    }
+    let is_uefi = !body.text("bios/type").ends_with("sea_bios");
+    if is_uefi {
+        draft.dropped("uefi_variables", "", "the API does not return them; the guest boots by its fallback loader");
+    }
+    if body["tpm_enabled"] == "true" {
+        draft.dropped("tpm_keys", "", "the API does not return them, so the TPM is new");
+        let name = &draft.object.name;
+        planner.manual_step(format!("Before the cutover of {name}, suspend BitLocker or other uses of its TPM."));
+        if !is_uefi {
+            draft.replace(body, "", "tpm_enabled", "false", "a TPM needs UEFI");
+        }
+    }
+}
+
+fn sizes(draft: &mut Draft, body: &mut Value) {
+    let Some(memory) = number(body, "memory") else { return };
+    let memory = (memory / MIB).clamp(VmSpec::MIN_MEMORY_MIB, VmSpec::MAX_MEMORY_MIB);
+    let limits = [
+        ("memory", memory, memory),
+        ("memory_policy/guaranteed", VmSpec::MIN_MEMORY_TARGET_MIB.min(memory), memory),
+        ("memory_policy/max", memory, VmSpec::MAX_MEMORY_MIB),
+    ];
+    for (path, min, max) in limits {
+        if let Some(bytes) = number(body, path) {
+            let fitted = (bytes / MIB).clamp(min, max) * MIB;
+            draft.replace(body, "", path, &fitted.to_string(), "it is outside of this site's range");
+        }
+    }
+}
+
+/// Licenses can depend on the serial number in SMBIOS.
+fn serial_number(draft: &mut Draft, body: &mut Value, cluster: &Value) {
+    if body.text("serial_number/policy").is_empty() && cluster.text("serial_number/policy") == "custom" {
+        draft.replace(body, "", "serial_number/policy", "custom", "it is the cluster's");
+        put(body, "serial_number/value", cluster.text("serial_number/value"));
+    }
+    let policy = [&*body, cluster].map(|it| it.text("serial_number/policy")).into_iter().find(|it| !it.is_empty());
+    match policy {
+        Some("custom") if !body.text("serial_number/value").trim().is_empty() => return,
+        Some("vm") => put(body, "serial_number/policy", "vm"),
+        Some("custom") => draft.replace(body, "", "serial_number/policy", "vm", "it has no value"),
+        // The engine's default is `host` too.
+        _ => {
+            draft.changed("serial_number/policy", body.text("serial_number/policy"), "the serial number is the VM's id")
+        }
+    }
+    if !take(body, "serial_number/value").as_str().unwrap_or_default().is_empty() {
+        draft.dropped("serial_number/value", "", "only the policy `custom` has a value");
+    }
+}
+
+fn initialization(planner: &mut Planner<'_>, draft: &mut Draft, body: &mut Value) {
+    for secret in ["root_password", "windows_license_key"] {
+        let path = format!("initialization/{secret}");
+        if body.text(&path).starts_with("***") || secret == "root_password" && !body.text(&path).is_empty() {
+            take(body, &path);
+            draft.dropped(&path, "", "the source does not return it");
+            let name = &draft.object.name;
+            planner.manual_step(format!("If {name} is to be initialized again, set its {secret}."));
+        }
+    }
+    let host_name = body.text("initialization/host_name").trim().to_owned();
+    match statemachine::names::guest_host(&host_name) {
+        Some(valid) => draft.replace(body, "", "initialization/host_name", &valid, "it is not a valid host name"),
+        None if host_name.is_empty() => {}
+        None => {
+            take(body, "initialization/host_name");
+            draft.dropped("initialization/host_name", &host_name, "it is not a valid host name");
+        }
+    }
+    let has_effect = |(name, value): (&String, &Value)| {
+        name != "cloud_init_network_protocol" && value.as_str().is_none_or(|it| !["", "false"].contains(&it.trim()))
+    };
+    if body["initialization"].as_object().is_some_and(|members| members.iter().any(has_effect)) {
+        draft.changed(
+            "first_boot",
+            "",
+            "the guest gets its initialization at every start here, and may apply it again",
+        );
+        let name = &draft.object.name;
+        planner.manual_step(format!(
+            "If {name} must keep its SSH host keys, addresses and files, create /etc/cloud/cloud-init.disabled in it \
+             before its cutover."
+        ));
+    }
+    let path = "initialization/nic_configurations/nic_configuration";
+    let (off, on): (Vec<_>, Vec<_>) =
+        take(body, path).elements().iter().cloned().partition(|it| it["on_boot"] == "false");
+    for it in off {
+        draft.dropped(path, it.text("name"), "an interface that does not start at boot is not configured");
+    }
+    if !on.is_empty() {
+        put(body, path, on);
+    }
+}

@@ -1,0 +1,118 @@
+//! Instance types and templates. A template is made from a temporary VM, its scaffold.
+
+use ovirt::Tree;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::devices::{self, Owner, data_bytes};
+use super::draft::{Action, Draft, Request, is_placeholder, placeholder};
+use super::planner::{Place, Planner, Rule};
+use super::settings;
+use super::site::Mark;
+use crate::inventory::{ZERO_ID, number, put, take};
+
+/// The id of the scaffold of a template, or of its disk. A later `apply` finds what an interrupted one has left.
+pub(crate) fn scaffold_id(id: &str) -> String {
+    let bytes = super::sha256(&format!("scaffold/{id}")).as_ref()[..16].try_into().unwrap_or_default();
+    Uuid::from_bytes(bytes).to_string()
+}
+
+pub(super) fn all(planner: &mut Planner<'_>) {
+    planner.each("instance_type", "instancetypes", |planner, draft, object| {
+        let body = draft.writable("instance_type", "", object);
+        planner.place(draft, Place::top("instance_type", "instancetypes", true), body).map(drop)
+    });
+    let mut templates: Vec<_> = planner.source.list("templates").iter().collect();
+    templates.sort_by_key(|it| (it.text("name"), number(it, "version/version_number")));
+    for object in templates {
+        planner.one(Draft::of("template", object), |planner, draft| template(planner, draft, object));
+    }
+}
+
+fn template(planner: &mut Planner<'_>, draft: &mut Draft, object: &Value) -> Rule {
+    let (source, id) = (planner.source, object.id());
+    // A template can have no cluster, but the VM from which it is made here needs one.
+    let any = || source.list("clusters").iter().map(Tree::id).find(|it| planner.reference("cluster", it).is_some());
+    let cluster = Some(object.text("cluster/id")).filter(|it| !it.is_empty()).or_else(any).unwrap_or_default();
+    if id == ZERO_ID {
+        draft.changed("", "", "it is this site's template Blank, whose settings stay");
+        planner.use_existing(draft, ZERO_ID);
+        return Ok(());
+    }
+    let mut body = draft.writable("template", "", object);
+    put(&mut body, "cluster", json!({"id": planner.require(draft, "cluster", cluster)?}));
+    settings::fit(planner, draft, &mut body, source.find("clusters", cluster));
+    planner.refer(draft, &mut body, "quota", "quota");
+    take(&mut body, "vm");
+    let base = take(&mut body, "version/base_template").id().to_owned();
+    let is_base = base.is_empty() || base == id;
+    if is_base {
+        planner.keep_apart(draft, "", &mut body);
+    } else {
+        put(&mut body, "version/base_template/id", planner.require(draft, "template", &base)?);
+        draft.replace(&mut body, "", "name", planner.here("template", &base).text("name"), "its base has that name");
+    }
+    let name = body.text("name").to_owned();
+    let namesakes: Vec<_> =
+        planner.site.all("template").iter().filter(|it| it.text("name").eq_ignore_ascii_case(&name)).collect();
+    let is_unclaimed =
+        |it: &&&Value| !is_placeholder(it.id()) && planner.site.marks.values().all(|mark| mark.id() != Some(it.id()));
+    let own = match planner.mark("template", id) {
+        Some(Mark::Creating { .. }) => namesakes.iter().rev().find(is_unclaimed).copied(),
+        _ => planner.own("template", "", id),
+    };
+    if own.is_none() && (is_base && !namesakes.is_empty() || planner.site.by_id("template", id).is_some()) {
+        return Err("another template has this name or id here; rename or delete it".to_owned());
+    }
+    let own = own.map(|it| it.id().to_owned());
+    let versions = source.list("templates").iter().filter(|it| it.text("version/base_template/id") == base);
+    let version = 1 + versions.filter(|it| it.id() != id && planner.reference("template", it.id()).is_some()).count();
+    if number(object, "version/version_number").is_some_and(|it| it != version as u64) {
+        draft.changed(
+            "version/version_number",
+            object.text("version/version_number"),
+            &format!("it becomes {version}"),
+        );
+    }
+    let mut scaffold = devices::all(planner, draft, Owner { collection: "templates", id, cluster })?;
+    if own.is_none() && scaffold.disks.iter().any(|(disk, _)| planner.site.by_id("disk", disk.id()).is_some()) {
+        return Err("this site has a disk with the id of one of its disks".to_owned());
+    }
+    let is_own = |(disk, it): &(Value, Value)| {
+        it["active"] != "false" && it["read_only"] != "true" && disk["shareable"] != "true"
+    };
+    if scaffold.disks.is_empty() || !scaffold.disks.iter().all(is_own) {
+        return Err("a template here has disks, all active, writable and not shared; use an instance type".to_owned());
+    }
+    for (disk, _) in &mut scaffold.disks {
+        let prefix = format!("disks/{}/", super::site::name_of("disk", disk));
+        for (path, value) in [("format", "cow"), ("sparse", "true")] {
+            draft.replace(disk, &prefix, path, value, "the disks of a template are thin");
+        }
+    }
+    for request in &mut scaffold.devices {
+        if let Request::Replace { path, items, .. } = request
+            && path == "nics"
+        {
+            for nic in items {
+                draft.changed(&format!("nics/{}/id", nic.text("name")), "", "the NICs of a template get new ids");
+                put(nic, "id", scaffold_id(nic.id()));
+                take(nic, "mac");
+            }
+        }
+    }
+    scaffold.body = ovirt::model::classify("vm", &body).writable;
+    for path in ["quota", "delete_protected"] {
+        take(&mut scaffold.body, path);
+    }
+    put(&mut scaffold.body, "name", format!("import-template-{:.8}", scaffold_id(id)));
+    put(&mut scaffold.body, "cluster", json!({"id": placeholder("cluster", cluster)}));
+    let sizes = scaffold.disks.iter().map(|(disk, _)| data_bytes(source.find("disks", disk.id())));
+    draft.object.copy_bytes = Some(sizes.fold(0, u64::saturating_add));
+    planner.create(draft, "template", ("templates", ""), body, own);
+    if let Action::Create(creation) = std::mem::take(&mut draft.action) {
+        draft.action = Action::Template(creation, scaffold);
+    }
+    super::groups::assign_tags(planner, draft, "templates");
+    Ok(())
+}

@@ -1,0 +1,232 @@
+//! VMs, and the disks that belong to none.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hostd_api::site_import::PlanResult;
+use ovirt::Tree;
+use serde_json::{Value, json};
+
+use super::devices::{self, Owner, data_bytes};
+use super::draft::{Action, Creation, Draft, VmRequests};
+use super::infrastructure::hosts_in;
+use super::planner::{Planner, Rule, suffixed};
+use super::settings;
+use crate::inventory::{ZERO_ID, put, take};
+use crate::source::Tracking;
+use crate::source::ovirt::tracking;
+
+/// What a cutover takes without any data: a backup or download on the source, and the start here.
+const CUTOVER_SECONDS: u64 = 10;
+
+/// The VMs and templates of each disk.
+type DiskUsers<'a> = BTreeMap<&'a str, Vec<&'a Value>>;
+
+fn disk_users<'a>(planner: &Planner<'a>) -> DiskUsers<'a> {
+    let (source, mut users) = (planner.source, DiskUsers::new());
+    for collection in ["vms", "templates"] {
+        for owner in source.list(collection) {
+            for attachment in source.below(collection, owner.id(), "diskattachments") {
+                users.entry(attachment.id()).or_default().push(owner);
+            }
+        }
+    }
+    users
+}
+
+pub(super) fn unattached_disks(planner: &mut Planner<'_>) {
+    let (source, users) = (planner.source, disk_users(planner));
+    let may_be_attached = ["templates", "templates/*/diskattachments", "vms/*/diskattachments"]
+        .iter()
+        .any(|it| source.unread.contains_key(*it));
+    for disk in source.list("disks").iter().filter(|it| !users.contains_key(it.id())) {
+        planner.one(Draft::of("disk", disk), |planner, draft| {
+            match disk.text("content_type") {
+                _ if !disk["lun_storage"].is_null() => return Err("a direct LUN is not copied".to_owned()),
+                "" | "data" | "iso" => {}
+                other => return Err(format!("it is the engine's own, with the content {other}")),
+            }
+            let existing = planner.site.by_id("disk", disk.id()).map(|it| it.id().to_owned());
+            if existing.is_some() && planner.mark("disk", disk.id()).is_none() {
+                return Err("this site has a disk with its id; if that is of an imported VM, repeat plan after apply"
+                    .to_owned());
+            }
+            let body = devices::disk(planner, draft, "", disk)?;
+            if may_be_attached && disk["content_type"] != "iso" {
+                draft.warn(PlanResult::Changed, "vms", "the source does not list all attachments, so it may be in use");
+            }
+            let digest = planner.digest(draft).filter(|_| existing.is_some());
+            draft.object.copy_bytes = Some(data_bytes(disk));
+            planner.bind(draft, disk.id(), true);
+            draft.action = Action::Disk(Creation { body, existing, digest, ..Default::default() });
+            Ok(())
+        });
+    }
+}
+
+pub(super) fn all(planner: &mut Planner<'_>, changes: &dyn Fn(bool) -> Vec<String>) {
+    let (source, users) = (planner.source, disk_users(planner));
+    let mut labels = BTreeMap::<String, Vec<Value>>::new();
+    for label in source.list("affinitylabels") {
+        let inline = label.at("vms/vm").elements();
+        for vm in source.below("affinitylabels", label.id(), "vms").iter().chain(inline) {
+            labels.entry(vm.id().to_owned()).or_default().push(label.clone());
+        }
+    }
+    let mut vms: Vec<_> = source.list("vms").iter().collect();
+    vms.sort_by_key(|it| it.text("name"));
+    // Names on this site differ in more than case.
+    let mut names: BTreeMap<_, _> =
+        planner.site.all("vm").iter().map(|it| (it.text("name").to_lowercase(), it.id().to_owned())).collect();
+    let ids: BTreeSet<_> = planner.site.all("vm").iter().map(|it| it.id().to_owned()).collect();
+    let disks: BTreeSet<_> = planner.site.all("disk").iter().map(|it| it.id().to_owned()).collect();
+    for vm in vms {
+        planner.one(Draft::of("vm", vm), |planner, draft| {
+            if !is_to_be_written(planner, draft, ids.contains(vm.id()))? {
+                draft.object.source_changes = changes(false);
+                return Ok(());
+            }
+            let mut requests = definition(planner, draft, vm)?;
+            match names.get(&vm.text("name").to_lowercase()).filter(|it| *it != vm.id()) {
+                Some(other) if source.find("vms", other).is_null() => {
+                    return Err("another VM has this name here; rename one of them".to_owned());
+                }
+                Some(_) => {
+                    let name = suffixed(vm.text("name"), vm.id());
+                    draft.replace(&mut requests.body, "", "name", &name, "another VM of the source has this name");
+                }
+                None => drop(names.insert(vm.text("name").to_lowercase(), vm.id().to_owned())),
+            }
+            for (disk, _) in &requests.disks {
+                check_disk(planner, draft, disk, &users[disk.id()], disks.contains(disk.id()))?;
+            }
+            estimate(planner, draft, &mut requests);
+            draft.object.source_changes = changes(requests.enables_tracking);
+            draft.action = Action::Vm(requests);
+            planner.bind(draft, vm.id(), true);
+            super::groups::assign_tags(planner, draft, "vms");
+            let labels = planner.members(
+                draft,
+                "affinity_labels",
+                "affinity_label",
+                labels.get(vm.id()).map_or(&[], Vec::as_slice),
+            );
+            draft.add(format!("vms/{}/affinitylabels", vm.id()), &["id"], labels);
+            Ok(())
+        });
+    }
+    let is_gone = |id: &str| source.find("vms", id).is_null();
+    let imports = planner
+        .site
+        .imports
+        .iter()
+        .filter(|(id, it)| it.source == planner.plan.source && it.is_before_cutover() && is_gone(id));
+    for name in imports.map(|(_, it)| it.name.clone()).collect::<Vec<_>>() {
+        planner.manual_step(format!("Delete VM {name} here, which the source no longer has."));
+    }
+}
+
+/// False for a VM that is past its cutover.
+fn is_to_be_written(planner: &mut Planner<'_>, draft: &mut Draft, exists: bool) -> Rule<bool> {
+    let id = draft.object.id.clone();
+    match planner.site.imports.get(&id) {
+        Some(import) if import.source != planner.plan.source => {
+            Err(format!("it is being imported from {}", import.source))
+        }
+        Some(import) if import.is_before_cutover() => Ok(true),
+        Some(_) if exists => {
+            planner.bind(draft, &id, true);
+            draft.action = Action::Leave;
+            Ok(false)
+        }
+        Some(_) => Err("it was deleted here after its cutover; run `rollback` or `finish`".to_owned()),
+        None if exists => {
+            Err("this site has a VM with its id, which is not being imported or whose import is finished".to_owned())
+        }
+        None => Ok(true),
+    }
+}
+
+fn definition(planner: &mut Planner<'_>, draft: &mut Draft, vm: &Value) -> Rule<VmRequests> {
+    let (source, cluster) = (planner.source, vm.text("cluster/id"));
+    match vm.text("origin") {
+        "hosted_engine" | "managed_hosted_engine" => return Err("it is the engine itself".to_owned()),
+        "external" | "kubevirt" => return Err("the engine does not manage it".to_owned()),
+        _ if !["", "undefined", "x86_64"].contains(&vm.text("cpu/architecture")) => {
+            return Err("hosts are x86-64".to_owned());
+        }
+        _ => {}
+    }
+    let cluster_id = planner.require(draft, "cluster", cluster)?;
+    let mut body = draft.writable("vm", "", vm);
+    put(&mut body, "cluster", json!({"id": cluster_id}));
+    settings::fit(planner, draft, &mut body, source.find("clusters", cluster));
+    planner.refer(draft, &mut body, "instance_type", "instance_type");
+    planner.refer(draft, &mut body, "quota", "quota");
+    if !body["quota"].is_null() {
+        draft.changed("quota", "", "the quota is a project here, so roles on the cluster do not apply to the VM");
+    }
+    let pinned = take(&mut body, "placement_policy/hosts");
+    let hosts = hosts_in(planner, draft, "placement_policy/hosts", cluster, pinned["host"].elements());
+    put(&mut body, "placement_policy/hosts/host", hosts);
+    if body.text("template/id") == ZERO_ID {
+        take(&mut body, "template");
+    }
+    planner.refer(draft, &mut body, "template", "template");
+    let template = take(&mut body, "template")["id"].scalar();
+    // A running backup has a snapshot too.
+    let snapshots = source.below("vms", vm.id(), "snapshots");
+    if snapshots.iter().any(|it| {
+        it["snapshot_type"] == "regular"
+            && !it.text("description").starts_with("Auto-generated")
+            && !it.text("description").starts_with("Next Run")
+    }) {
+        draft.dropped("snapshots", "", "only the current content of the disks is copied");
+    }
+    if snapshots.iter().any(|it| it.text("description").starts_with("Next Run")) {
+        draft.changed("snapshots", "", "the VM gets the configuration of its next run");
+    }
+    if snapshots.iter().any(|it| it["snapshot_type"] == "preview") {
+        draft.warn(PlanResult::Dropped, "snapshots", "a snapshot is in preview; commit or undo it before the cutover");
+    }
+    let devices = devices::all(planner, draft, Owner { collection: "vms", id: vm.id(), cluster })?;
+    let definition = source.definitions.get(vm.id()).cloned().unwrap_or_default();
+    Ok(VmRequests { body, template, definition, ..devices })
+}
+
+/// A cutover overwrites the disk, so it must not be one with other data.
+fn check_disk(planner: &Planner<'_>, draft: &mut Draft, disk: &Value, users: &[&Value], exists: bool) -> Rule {
+    let (name, own) = (super::site::name_of("disk", disk), draft.object.id.clone());
+    if users.len() > 1 {
+        let why = "other VMs share the disk; import them all, because they would otherwise write to different copies";
+        draft.changed(&format!("disks/{name}/vms"), "", why);
+    }
+    if !exists {
+        return Ok(());
+    }
+    let holders: Vec<_> = planner.site.imports.iter().filter(|(_, it)| it.disks.contains(disk.id())).collect();
+    let shares = |id: &str| id == own || users.iter().any(|it| it.id() == id);
+    match holders.iter().find(|(id, it)| !shares(id) || !it.is_before_cutover() || it.source != planner.plan.source) {
+        Some((_, other)) => Err(format!("its disk {name} belongs to VM {} here", other.name)),
+        None if holders.is_empty() => Err(format!(
+            "this site has a disk with the id of its disk {name}, which may hold newer data; skip the VM, or copy and delete that disk"
+        )),
+        None => Ok(()),
+    }
+}
+
+fn estimate(planner: &Planner<'_>, draft: &mut Draft, requests: &mut VmRequests) {
+    let (plan, mut all, mut while_down) = (&planner.plan, 0u64, 0u64);
+    for (disk, attachment) in &requests.disks {
+        let disk = planner.source.find("disks", disk.id());
+        let (bytes, tracking) =
+            (data_bytes(disk), tracking(planner.source.find("vms", &draft.object.id), attachment, disk));
+        let is_enabled = tracking == Tracking::Off && plan.enable_incremental_backup;
+        requests.enables_tracking |= is_enabled;
+        let percent = if is_enabled || tracking == Tracking::On { plan.assumed_change_percent } else { 100 };
+        all = all.saturating_add(bytes);
+        while_down = while_down.saturating_add(bytes.saturating_mul(percent) / 100);
+    }
+    draft.object.copy_bytes = Some(all);
+    draft.object.downtime_s =
+        Some(CUTOVER_SECONDS + while_down.div_ceil(plan.assumed_rate_mib.saturating_mul(1 << 20)));
+}

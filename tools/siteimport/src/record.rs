@@ -1,0 +1,181 @@
+//! The import record of a VM. The site does not start a VM whose record is in another phase than `Moved`.
+
+use std::collections::BTreeMap;
+
+use hostd_api::read::{Item, List};
+use hostd_api::site_import::{VmImportChange, VmImportPhase, VmImportView};
+use hostd_api::write::WriteResponse;
+use serde::{Deserialize, Serialize};
+use statemachine::state::VmImportRecord;
+use uuid::Uuid;
+
+use crate::error::if_found;
+use crate::source::Connections;
+use crate::{Error, Result, Source, Target};
+
+#[derive(Debug, Clone)]
+pub(crate) struct Record {
+    pub(crate) vm: Uuid,
+    pub(crate) name: String,
+    pub(crate) source: String,
+    pub(crate) phase: VmImportPhase,
+    pub(crate) summary: String,
+    pub(crate) progress: Progress,
+    pub(crate) revision: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Progress {
+    /// The importer that is working on the VM.
+    pub(crate) holder: Option<String>,
+    /// The source's definition when `apply` last copied it.
+    pub(crate) definition: String,
+    /// Whether the plan lists turning on change tracking.
+    pub(crate) may_enable_tracking: bool,
+    /// The capture that may be open on the source.
+    pub(crate) capture: Option<Uuid>,
+    /// The reader that may be open there.
+    pub(crate) reader: Option<String>,
+    pub(crate) checkpoint: Option<String>,
+    pub(crate) disks: BTreeMap<Uuid, DiskProgress>,
+    pub(crate) cutover: Option<Cutover>,
+    /// The guest may have run on this site, so its disks here may have data that the source lacks.
+    pub(crate) has_diverged: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DiskProgress {
+    /// Below this offset, the copy differs from the source only where that has changed since the checkpoint.
+    pub(crate) copied_bytes: u64,
+    /// Otherwise the copy is known to hold only zeros.
+    pub(crate) is_written: bool,
+    /// The whole copy has been compared with the source once.
+    pub(crate) is_compared: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Cutover {
+    /// What a rollback restores.
+    pub(crate) connections: Connections,
+    pub(crate) was_running: bool,
+    /// When the importer first saw the source down.
+    pub(crate) down_since: Option<jiff::Timestamp>,
+    /// The disks here are complete for this last run of the source.
+    pub(crate) copied_run: Option<String>,
+    /// The cutover has ended, so a repeated one must not start a VM that was stopped since.
+    pub(crate) is_complete: bool,
+}
+
+impl Progress {
+    fn parse(text: &str) -> serde_json::Result<Progress> {
+        let Some(json) = text.strip_prefix(VmImportRecord::RESTORED_PREFIX) else { return serde_json::from_str(text) };
+        // The VM may have moved, and run here, after the site backup that had this record.
+        let mut progress = Progress { has_diverged: true, ..serde_json::from_str::<Progress>(json)? };
+        progress.forget_copies();
+        Ok(progress)
+    }
+
+    /// Makes the next pass copy everything.
+    pub(crate) fn forget_copies(&mut self) {
+        self.checkpoint = None;
+        self.disks.values_mut().for_each(|disk| *disk = DiskProgress { is_written: true, ..Default::default() });
+    }
+}
+
+impl Record {
+    fn of(view: VmImportView) -> Result<Record> {
+        let VmImportView { vm, name, source, phase, revision, progress, summary, .. } = view;
+        let progress = Progress::parse(&progress).map_err(|error| {
+            Error::failed(format!("cannot read the import record of VM {name}: {error}; use a newer `quorate`"))
+        })?;
+        Ok(Record { vm, name, source, phase, summary, progress, revision })
+    }
+
+    pub(crate) async fn load(target: &Target, vm: Uuid) -> Result<Option<Record>> {
+        let found = if_found(target.read::<Item<VmImportView>>(&["vm-imports", &vm.to_string()]).await)?;
+        found.map(|it| Record::of(it.item)).transpose()
+    }
+
+    /// Of all sources.
+    pub(crate) async fn all(target: &Target) -> Result<Vec<Record>> {
+        target.read::<List<VmImportView>>(&["vm-imports"]).await?.items.into_iter().map(Record::of).collect()
+    }
+
+    /// Fails with 409 if the record has changed since it was read.
+    pub(crate) async fn save(&mut self, target: &Target) -> Result {
+        let change = VmImportChange {
+            name: self.name.clone(),
+            source: self.source.clone(),
+            phase: self.phase,
+            progress: serde_json::json!(self.progress).to_string(),
+            summary: self.summary.clone(),
+            revision: self.revision,
+        };
+        target.client.put::<WriteResponse>(&["v1", "vm-imports", &self.vm.to_string()], &change).await?;
+        self.revision += 1;
+        Ok(())
+    }
+}
+
+/// Holds the VM before `apply` creates or changes it. Fails for a VM that another source or no import has created, that
+/// is past its cutover, or that another importer is copying. `missing` are those of its `disks` that are to be created.
+pub(crate) async fn begin(
+    source: &impl Source,
+    target: &Target,
+    vm: Uuid,
+    name: &str,
+    disks: &[Uuid],
+    missing: &[Uuid],
+) -> Result {
+    let (name, source, phase) = (name.to_owned(), source.name().to_owned(), VmImportPhase::Creating);
+    let summary = "being created; run `apply` again if that was interrupted".to_owned();
+    let mut record = match Record::load(target, vm).await? {
+        None => Record { vm, name, source, phase, summary, progress: Progress::default(), revision: 0 },
+        Some(known) if known.source != source => {
+            return Err(Error::failed(format!("VM {name} is being imported from {}; use that URL", known.source)));
+        }
+        Some(known) => Record { phase, summary, ..crate::claim::wait_until_free(target, known).await? },
+    };
+    record.progress.holder = None;
+    for disk in disks {
+        let progress = record.progress.disks.entry(*disk);
+        let progress = progress.or_insert(DiskProgress { is_written: true, ..Default::default() });
+        if missing.contains(disk) {
+            *progress = DiskProgress::default();
+        }
+    }
+    record.save(target).await
+}
+
+/// Lets `sync` copy the VM, after `apply` has created all its devices. `definition` is the one that `apply` has read.
+pub(crate) async fn complete(
+    target: &Target,
+    vm: Uuid,
+    definition: &str,
+    disks: &[Uuid],
+    may_enable_tracking: bool,
+) -> Result {
+    let record = Record::load(target, vm).await?.filter(|it| it.phase == VmImportPhase::Creating);
+    let mut record = record.ok_or(Error::Superseded)?;
+    let progress = &mut record.progress;
+    progress.disks.retain(|id, _| disks.contains(id));
+    (progress.definition, progress.may_enable_tracking) = (definition.to_owned(), may_enable_tracking);
+    (record.phase, record.summary) = (VmImportPhase::Copying, "created; `sync` copies its disks".to_owned());
+    record.save(target).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Progress, VmImportRecord};
+
+    #[test]
+    fn progress_from_a_site_restore_has_diverged_and_has_no_checkpoint() {
+        let json = r#"{"checkpoint": "first"}"#;
+        let saved = Progress::parse(json).unwrap();
+        assert_eq!((saved.has_diverged, saved.checkpoint.as_deref()), (false, Some("first")));
+        let restored = Progress::parse(&format!("{}{json}", VmImportRecord::RESTORED_PREFIX)).unwrap();
+        assert_eq!((restored.has_diverged, restored.checkpoint), (true, None));
+    }
+}

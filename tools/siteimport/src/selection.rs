@@ -1,0 +1,147 @@
+//! The VMs of a step, and which of them have to move together.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hostd_api::read::List;
+use hostd_api::site_import::VmImportPhase;
+use uuid::Uuid;
+
+use crate::record::Record;
+use crate::{Error, Result, Target};
+
+#[derive(Debug, Clone)]
+pub enum Selection {
+    /// Those that the step applies to.
+    All,
+    /// Names or ids.
+    Named(Vec<String>),
+    /// In this site's search language.
+    Search(String),
+}
+
+/// VMs that belong together, and why.
+pub(crate) struct Bond {
+    pub(crate) vms: BTreeSet<Uuid>,
+    pub(crate) reason: String,
+}
+
+/// The records of `source`, in the order of their names.
+pub(crate) async fn records(target: &Target, source: &str) -> Result<Vec<Record>> {
+    let (mut own, others): (Vec<_>, Vec<_>) =
+        Record::all(target).await?.into_iter().partition(|it| it.source == source);
+    own.sort_by(|a, b| a.name.cmp(&b.name));
+    match (own.is_empty(), others.first()) {
+        (false, _) => Ok(own),
+        (true, None) => Err(Error::failed(format!("no VM is being imported from {source}; run `plan` and `apply`"))),
+        (true, Some(other)) => {
+            Err(Error::failed(format!("no VM is being imported from {source}, but some are from {}", other.source)))
+        }
+    }
+}
+
+/// A VM that is named is selected in any phase, so that the step can explain why it does not apply.
+pub(crate) async fn select(
+    target: &Target,
+    records: &[Record],
+    selection: &Selection,
+    phases: &[VmImportPhase],
+) -> Result<BTreeSet<Uuid>> {
+    let applicable = records.iter().filter(|it| phases.contains(&it.phase)).map(|it| it.vm);
+    match selection {
+        Selection::All => Ok(applicable.collect()),
+        Selection::Search(search) => {
+            let found: List<Uuid> = target.client.get(&["v1", "search", "vms"], &[("search", search)]).await?;
+            let found: BTreeSet<_> = found.items.into_iter().collect();
+            match records.iter().any(|it| found.contains(&it.vm)) {
+                true => Ok(applicable.filter(|id| found.contains(id)).collect()),
+                false => Err(Error::failed("the search matches no VM of this import; try it with `quorate vm list`")),
+            }
+        }
+        Selection::Named(names) => {
+            let find = |name: &String| {
+                let found = records.iter().find(|it| it.name == *name || name.parse() == Ok(it.vm));
+                found.map(|it| it.vm).ok_or_else(|| {
+                    Error::failed(format!("VM {name} is not part of this import; use a name that `status` lists, or for a new VM run `plan` \
+                         and `apply`"))
+                })
+            };
+            names.iter().map(find).collect()
+        }
+    }
+}
+
+/// A disk must have its writers on one side.
+pub(crate) fn shared_disks(records: &[Record]) -> Vec<Bond> {
+    let mut users: BTreeMap<Uuid, BTreeSet<Uuid>> = BTreeMap::new();
+    for record in records {
+        for disk in record.progress.disks.keys() {
+            users.entry(*disk).or_default().insert(record.vm);
+        }
+    }
+    let shared = users.into_iter().filter(|(_, vms)| vms.len() > 1);
+    shared.map(|(disk, vms)| Bond { vms, reason: format!("they share disk {disk}; name all of them") }).collect()
+}
+
+/// Only among the VMs that are still on the source.
+pub(crate) async fn affinity_groups(target: &Target, records: &[Record]) -> Result<Vec<Bond>> {
+    let waiting = records.iter().filter(|it| it.phase != VmImportPhase::Moved);
+    let ids: BTreeMap<&str, Uuid> = waiting.map(|it| (it.name.as_str(), it.vm)).collect();
+    let groups = target.client.affinity_groups().await?.items;
+    let together = groups.into_iter().filter(|it| it.among_vms.is_together());
+    let bonds = together.map(|group| Bond {
+        vms: group.vms.iter().filter_map(|name| ids.get(name.as_str()).copied()).collect(),
+        reason: format!("affinity group {} keeps them together; name all of them, or add --split-groups", group.name),
+    });
+    Ok(bonds.collect())
+}
+
+/// Fails if a bond reaches a VM that is not selected, because the step must not stop a VM that nobody has named.
+pub(crate) fn groups(records: &[Record], selected: &BTreeSet<Uuid>, bonds: &[Bond]) -> Result<Vec<Vec<Uuid>>> {
+    let mut groups: Vec<Vec<Uuid>> =
+        records.iter().filter(|it| selected.contains(&it.vm)).map(|it| vec![it.vm]).collect();
+    let mut group_of: BTreeMap<Uuid, usize> = groups.iter().enumerate().map(|(index, it)| (it[0], index)).collect();
+    for bond in bonds.iter().filter(|it| !it.vms.is_disjoint(selected)) {
+        if !bond.vms.is_subset(selected) {
+            let names: Vec<_> = records.iter().filter(|it| bond.vms.contains(&it.vm)).map(|it| &*it.name).collect();
+            return Err(Error::failed(format!("the VMs {} move together, because {}", names.join(", "), bond.reason)));
+        }
+        let joined: BTreeSet<usize> = bond.vms.iter().filter_map(|vm| group_of.get(vm).copied()).collect();
+        let members: Vec<Uuid> = joined.iter().flat_map(|index| std::mem::take(&mut groups[*index])).collect();
+        if let Some(&first) = joined.first() {
+            group_of.extend(members.iter().map(|vm| (*vm, first)));
+            groups[first] = members;
+        }
+    }
+    groups.retain(|group| !group.is_empty());
+    Ok(groups)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::{DiskProgress, Progress};
+
+    fn record(number: u128, disks: &[u128]) -> Record {
+        let disks = disks.iter().map(|disk| (Uuid::from_u128(*disk), DiskProgress::default())).collect();
+        Record {
+            vm: Uuid::from_u128(number),
+            name: format!("vm{number}"),
+            source: String::new(),
+            phase: VmImportPhase::Copying,
+            summary: String::new(),
+            progress: Progress { disks, ..Progress::default() },
+            revision: 1,
+        }
+    }
+
+    #[test]
+    fn vms_that_share_disks_move_together_and_only_if_all_are_named() {
+        let records = [record(1, &[10]), record(2, &[20]), record(3, &[11]), record(4, &[10, 11])];
+        let (bonds, ids) =
+            (shared_disks(&records), |all: &[u128]| Vec::from_iter(all.iter().map(|it| Uuid::from_u128(*it))));
+        let grouped = |named: &[u128]| groups(&records, &ids(named).into_iter().collect(), &bonds);
+        assert_eq!(grouped(&[1, 2, 3, 4]).unwrap(), [ids(&[1, 4, 3]), ids(&[2])]);
+        assert_eq!(grouped(&[2]).unwrap(), [ids(&[2])]);
+        assert!(grouped(&[1, 4]).unwrap_err().to_string().starts_with("the VMs vm3, vm4 move together"));
+    }
+}
