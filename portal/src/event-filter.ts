@@ -30,7 +30,7 @@ export const WARNING_KINDS = [
 
 const hasFailure = ({ failure }: EventView["data"]) => typeof failure === "string" && failure !== STORED_REASONS["job-canceled"];
 const isUnrequestedAbort = ({ reason }: EventView["data"]) => reason !== "cancelled";
-/** The events that end a task are warnings only if it failed. */
+/** The events that end a task are warnings only if it failed, and external events only if they say so. */
 const IS_TASK_FAILURE: Record<string, ((data: EventView["data"]) => boolean) | undefined> = {
   JobEnded: hasFailure,
   MigrationAborted: isUnrequestedAbort,
@@ -39,6 +39,7 @@ const IS_TASK_FAILURE: Record<string, ((data: EventView["data"]) => boolean) | u
   HostNetworkChangeEnded: hasFailure,
   NetworkPathsReported: ({ failures }) => Object.keys(failures ?? {}).length > 0,
   HostPowerAnswered: ({ outcome }) => outcome !== "done",
+  ExternalEventRecorded: ({ severity }) => severity === "warning",
 };
 
 /** The kinds that can be warnings or errors. */
@@ -48,6 +49,7 @@ export const PROBLEM_KINDS = [
 const ORDERLY_EXITS: unknown[] = ["guest_powered_off", "powered_off"];
 
 function isError({ kind, data }: EventView): boolean {
+  if (kind === "ExternalEventRecorded") return data.severity === "error" || data.severity === "alert";
   return ERROR_KINDS.includes(kind) && !(kind === "VmObservedExit" && ORDERLY_EXITS.includes(data.reason));
 }
 

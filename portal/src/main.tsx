@@ -17,6 +17,7 @@ import "./styles/clusters.css";
 import "./styles/admin.css";
 import "./styles/vms.css";
 import "./styles/transfer.css";
+import "./styles/site-import.css";
 import "./styles/backups.css";
 import { createRoot } from "react-dom/client";
 import { guardBrowserNavigation } from "./components/unsaved-input.tsx";

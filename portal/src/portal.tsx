@@ -36,6 +36,7 @@ import { SecurityGroupsPage } from "./pages/security-groups.tsx";
 import { UsersPage } from "./pages/users.tsx";
 import { SimulatePage } from "./pages/simulate.tsx";
 import { SignIn } from "./pages/sign-in.tsx";
+import { SiteImportPage } from "./pages/site-import.tsx";
 import { SiteSettingsPage } from "./pages/site-settings.tsx";
 import { DisksPage, DomainsPage, ImagesPage, TemplatesPage } from "./pages/storage.tsx";
 import { TasksPage } from "./pages/tasks.tsx";
@@ -155,6 +156,7 @@ function Pages() {
       <Route path="/top" component={TopPage} />
       <Route path="/changes" component={ChangesPage} />
       <Route path="/people" component={UsersPage} />
+      <Route path="/site-import/:tab?">{({ tab }) => <SiteImportPage tab={tab} />}</Route>
       <Route path="/site" component={SiteSettingsPage} />
       <Route component={NotFoundPage} />
     </Switch>

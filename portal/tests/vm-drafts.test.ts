@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { cloudInitDraft, firstBootOf } from "../src/vms/cloud-init.ts";
+import { cloudInitDraft, firstBootOf, passwordOf } from "../src/vms/cloud-init.ts";
 import { nextName, withoutCliAdvice } from "../src/vms/rejection.ts";
 
 test("a rejection keeps its cause and the advice that needs no CLI", () => {
@@ -39,6 +39,12 @@ test("cloud-init settings with two gateways and DHCP survive the form", () => {
   };
   assert.deepEqual(firstBootOf(cloudInitDraft(firstBoot)), firstBoot);
   assert.equal(firstBootOf(cloudInitDraft(null)), null);
+});
+
+test("an untouched password field keeps the stored password", () => {
+  const draft = cloudInitDraft(null);
+  const drafts = [draft, { ...draft, password: " new " }, { ...draft, removesPassword: true }];
+  assert.deepEqual(drafts.map(passwordOf), [{}, { password: " new " }, { password: "" }]);
 });
 
 test("editing the hostname keeps interface entries that the form cannot express", () => {

@@ -13,7 +13,14 @@ function pemOf(bytes: Uint8Array): string {
   return ["-----BEGIN CERTIFICATE-----", ...(base64.match(/.{1,64}/g) ?? []), "-----END CERTIFICATE-----"].join("\n");
 }
 
-export function CaField({ value, change, syntaxError }: { value: string; change: (pem: string) => void; syntaxError: string | false }) {
+interface Props {
+  value: string;
+  change: (pem: string) => void;
+  syntaxError: string | false;
+  means?: string;
+}
+
+export function CaField({ value, change, syntaxError, means }: Props) {
   const texts = useCatalog().access;
   const [isFileWrong, setFileWrong] = useState(false);
   const load = async (file: File) => {
@@ -32,7 +39,7 @@ export function CaField({ value, change, syntaxError }: { value: string; change:
           setFileWrong(false);
           change(text);
         }}
-        means={texts.caHelp}
+        means={means ?? texts.caHelp}
         syntaxError={isFileWrong ? texts.noCertificate : syntaxError}
       />
       <input

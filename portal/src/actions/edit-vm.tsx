@@ -123,7 +123,7 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
           <FirmwareGroup form={form} view={view} />
           <BootGroup form={form} view={view} />
           <CpuGroup form={form} view={view} />
-          <CloudInitFields form={form} nics={view.spec.nics.map((nic) => nic.id)} />
+          <CloudInitFields form={form} nics={view.spec.nics.map((nic) => nic.id)} hasPassword={view.spec.password !== undefined} />
           <SchedulingGroup form={form} view={view} />
           <MigrationGroup form={form} view={view} />
           <SmbiosGroup form={form} view={view} />

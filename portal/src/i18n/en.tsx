@@ -21,6 +21,7 @@ import { siteInEnglish } from "./site-en.ts";
 import { recoveryInEnglish } from "./recovery-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
 import { tableInEnglish } from "./table-en.ts";
+import { siteImportInEnglish } from "./site-import-en.ts";
 import { tasksInEnglish } from "./tasks-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
 import { transferInEnglish } from "./transfer-en.ts";
@@ -393,6 +394,7 @@ export const en = {
   event: {} as Readonly<Record<string, Sentence | undefined>>,
   table: tableInEnglish,
   tasks: tasksInEnglish,
+  siteImport: siteImportInEnglish,
   actions: actionsInEnglish,
   admin: adminInEnglish,
   access: accessInEnglish,

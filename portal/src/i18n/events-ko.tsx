@@ -10,6 +10,14 @@ const GUEST_OPERATIONS: Readonly<Record<string, string>> = {
   memory_dump: "메모리 덤프",
 };
 
+const IMPORT_PHASES: Readonly<Record<string, string>> = {
+  creating: "시작",
+  copying: "복사를 위해 보류",
+  cutting_over: "컷오버 시작",
+  moved: "이전 완료",
+  rolling_back: "롤백 시작",
+};
+
 const STATUSES: Record<string, string> = {
   powering_up: "전원 켜는 중",
   up: "실행 중",
@@ -498,6 +506,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   ),
   VmMetadataChanged: ({ vm }) => <>{vm} 가상 머신의 메모, 태그 또는 삭제 방지 변경</>,
   VmRebootRequested: ({ vm }) => <>{vm} 가상 머신 재부팅 요청</>,
+  ExternalEventRecorded: ({ text }) => `${text("origin")}의 외부 이벤트: ${text("message")}`,
   AnnotationsChanged: () => "주석 변경",
   DiskClusterAssigned: ({ cluster }) => `${cluster} 클러스터에 디스크 할당`,
   DataCenterChanged: ({ text }) => `${text("name")} 데이터 센터 변경`,
@@ -523,6 +532,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   StaleWriteRefused: ({ host }) => <>{host} 호스트의 만료된 쓰기 거부</>,
   DiskDefined: ({ text, isNew }) => `${text("definition.name")} 디스크 ${saved(isNew)}`,
   DiskRemoved: ({ text }) => `${text("name")} 디스크 삭제`,
+  DiskOverwriteBegan: ({ nameOf }) => `${named(nameOf("disk"), "디스크")} 직접 덮어쓰기 시작`,
   DiskRecreated: ({ nameOf }) => `백업에서 ${named(nameOf("disk"), "디스크")} 다시 생성`,
   VolumeDefined: ({ nameOf }) => `${named(nameOf("disk"), "디스크")}의 볼륨 저장`,
   VolumeRemoved: () => "볼륨 삭제",
@@ -590,6 +600,15 @@ export const eventsInKorean: Record<string, Sentence> = {
       {vm} {text("kind").endsWith("planned") ? "이" : "다른"} 사이트로 장애 조치
     </>
   ),
+  VmImportChanged: ({ text }) =>
+    `${text("record.name")} 가상 머신 가져오기(${text("record.source")}): ${IMPORT_PHASES[text("record.phase")]}`,
+  VmImportProgressed: ({ vm, text }) => (
+    <>
+      {vm} 가져오기 진행 중{text("summary") && `: ${text("summary")}`}
+    </>
+  ),
+  VmImportRemoved: ({ text }) => `${text("name")} 가상 머신 가져오기 ${text("phase") === "moved" ? "완료" : "포기"}`,
+  SiteImportRunRequested: ({ text }) => `${text("source")} 가져오기의 ${text("step")} 단계 요청(원본 사용자: ${text("source_user")})`,
   RepositoryDefined: ({ text, isNew }) => `${text("name")} 백업 저장소 ${saved(isNew)}`,
   RepositoryRemoved: ({ text }) => `${text("name")} 백업 저장소 제거`,
   BackupScheduleDefined: ({ text, isNew }) => `${text("name")} 백업 일정 ${saved(isNew)}`,

@@ -23,6 +23,7 @@ import { siteInKorean } from "./site-ko.ts";
 import { recoveryInKorean } from "./recovery-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
 import { tableInKorean } from "./table-ko.ts";
+import { siteImportInKorean } from "./site-import-ko.ts";
 import { tasksInKorean } from "./tasks-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
 import { transferInKorean } from "./transfer-ko.ts";
@@ -356,6 +357,7 @@ export const ko: Catalog = {
   event: eventsInKorean,
   table: tableInKorean,
   tasks: tasksInKorean,
+  siteImport: siteImportInKorean,
   admin: adminInKorean,
   access: accessInKorean,
   affinity: affinityInKorean,

@@ -17,6 +17,29 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "used-by-hidden-object": "권한이 없는 개체에서 사용 중입니다. 사이트 관리자에게 문의하십시오",
   "used-by-snapshot": "스냅샷에서 사용 중입니다; `quorate snapshot delete {vm} {snapshot}`",
 
+  // Imports of a running site.
+  "import-disk-held":
+    "가져오는 중인 {vm} 가상 머신과 쓰기 가능한 디스크를 공유합니다. 그 가상 머신을 먼저 컷오버하거나 디스크를 분리하십시오",
+  "import-id-in-use": "이 사이트에 같은 ID의 가상 머신이 이미 있습니다. 그 가상 머신을 삭제하거나 계획에서 건너뛰십시오",
+  "import-needs-creating": "새 가져오기 레코드는 `creating` 단계여야 합니다",
+  "import-needs-unreplicated": "다른 사이트가 대기 복사본을 시작할 수 있습니다. 롤백하기 전에 복제를 끄십시오; `quorate standby disable`",
+  "import-needs-vm": "이 사이트에 없습니다. `apply` 단계를 다시 실행하십시오; `quorate import`",
+  "import-phase-change": "가져오기를 {from} 단계에서 {to} 단계로 바꿀 수 없습니다. 중단된 단계를 다시 실행하십시오; `quorate import`",
+  "import-record-in-creation": "가져오기가 디스크를 모두 만들지 못했습니다. 레코드 대신 가상 머신을 삭제하십시오",
+  "import-record-needed":
+    "가져오기 레코드에 원본에서 복원할 설정이 있습니다. 먼저 롤백하십시오; `quorate import ovirt {source} rollback {vm}`",
+  "import-record-needs-force":
+    "원본에서 아직 실행 중일 수 있으며, 가져오기 레코드를 삭제하면 여기에서도 시작할 수 있게 됩니다. 컷오버를 완료하거나, 원본이 사라졌으면 `force`를 지정하십시오",
+  "import-revision-stale":
+    "가져오기 레코드가 리비전 {revision}(으)로 변경되었습니다. 다른 가져오기가 실행 중인지 확인하고 다시 시도하십시오",
+  "import-source-differs": "{source}에서 가져오는 중입니다. 그 URL을 사용하거나 가상 머신을 삭제하십시오",
+  "import-source-invalid": "비어 있거나 공백이 있습니다. 원본의 URL을 지정하십시오",
+  "too-many-imports": "사이트의 가져오기 레코드는 최대 {max}개입니다. 끝난 가져오기를 완료 처리하십시오",
+  "vm-held-by-import":
+    "가져오는 중이며 원본에서 아직 실행 중일 수 있습니다. 먼저 컷오버하십시오; `quorate import ovirt {source} cutover {vm}`",
+  "vm-import-rolling-back":
+    "원본으로 롤백하는 중입니다. 롤백을 완료한 뒤 다시 컷오버하십시오; `quorate import ovirt {source} rollback {vm}`",
+
   // Projects.
   "assign-during-task": "작업이 사용 중이어서 프로젝트를 바꿀 수 없습니다; `quorate task list`",
   "built-in-project-cluster":
@@ -575,6 +598,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "disk-must-be-raw": "ISO 이미지와 공유 가능 디스크는 raw여야 합니다. sparse 또는 preallocated를 사용하십시오",
   "disk-needs-merge": "먼저 레이어를 병합해야 합니다; `quorate job list --all`",
   "disk-needs-new-layer": "최상위 레이어 변경 중 호스트 장애가 발생하여 새 레이어가 필요합니다; `quorate job list --all`",
+  "disk-backs-other": "디스크 {disk}이(가) 이 디스크의 스냅샷 위에 있는 오버레이입니다. 먼저 그 디스크를 삭제하거나 이동하십시오",
   "disk-not-overwritable": "UEFI 변수와 템플릿 디스크는 덮어쓸 수 없습니다",
   "disk-not-resizable": "ISO 이미지, UEFI 변수, 템플릿 디스크는 크기를 바꿀 수 없습니다",
   "disk-not-variables":
@@ -658,9 +682,13 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "no-disk-to-snapshot": "이 가상 머신만 쓰는 쓰기 가능 디스크가 없습니다; `quorate disk attach DISK {vm}`",
   "no-local-domain":
     "가상 머신 디스크를 둘 활성 로컬 스토리지 도메인이 없습니다. 해당 호스트에서 생성하십시오; `quorate storage create NAME --path DIRECTORY`",
+  "overwrite-has-no-image": "기록된 이미지가 없습니다. 이미지를 기록하거나 작업을 취소하십시오",
   "overwrite-not-waiting": "데이터를 기다리는 덮어쓰기 작업이 아니거나 쓰기가 진행 중입니다; `quorate job list`",
   "path-not-allowed": "{file}: 이 호스트에서 허용된 경로가 아님",
   "pool-exhausted": "모든 가상 머신이 할당되었습니다. 풀을 늘리려면: `quorate pool set {pool} --size N`",
+  "pool-vm-in-other-pool": "이미 {pool} 풀에 속해 있으며 하나의 풀에만 속할 수 있습니다",
+  "pool-vm-owner-differs": "풀과 다른 클러스터 또는 프로젝트에 속해 있습니다. 먼저 그곳으로 이동하십시오",
+  "pool-vm-reset-not-allowed": "상태 비저장 풀은 가상 머신의 데이터를 삭제합니다. 허용하려면 allow_reset을 설정하십시오",
   "pool-has-state": "상태 비저장으로 바꾸면 가상 머신의 데이터가 손실됩니다. 다른 풀을 생성하십시오",
   "pool-name-too-long": "너무 길어 가상 머신 번호를 붙일 수 없습니다",
   "pool-size-invalid": "풀의 가상 머신은 최대 {max}개이며 사전 시작 수는 가상 머신 수를 넘을 수 없습니다",
@@ -669,6 +697,11 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "snapshot-domain-inactive":
     "비활성 상태이며 이 사이트에 없는 {snapshot} 스냅샷의 디스크가 있습니다. 활성화하거나 `quorate storage delete {domain} --force` 실행 후 두 도메인을 가져오십시오",
   "snapshot-incomplete": "가상 머신의 일부 디스크가 포함되어 있지 않습니다",
+  "snapshot-lacks-disk": "하드 디스크 {disk}이(가) 포함되어 있지 않습니다",
+  "snapshot-disk-not-own": "{disk}: 이 가상 머신 전용의 쓰기 가능한 디스크가 아닙니다. 스냅샷에서 제외하십시오",
+  "snapshot-memory-needs-all-disks": "메모리를 포함하는 스냅샷에는 모든 디스크가 필요합니다. 메모리나 디스크 목록을 생략하십시오",
+  "snapshot-needs-its-disks": "미리 보기나 백업에 모든 디스크가 필요합니다. 스냅샷 전체를 삭제하십시오",
+  "snapshots-read-by-backup": "진행 중인 백업이 스냅샷을 사용합니다. 백업이 끝난 뒤 다시 시도하십시오",
   "snapshot-memory-incompatible":
     "클러스터에 이 스냅샷의 메모리를 불러올 수 있는 호스트가 없습니다. --without-memory 옵션으로 복원하십시오",
   "snapshot-preview-active": "스냅샷 미리 보기 중입니다; `quorate snapshot commit {vm}` 또는 `quorate snapshot undo {vm}`",
@@ -1021,6 +1054,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "path-not-absolute": "{path}: /로 시작하고 . 또는 ..가 없는 경로를 입력하십시오",
   "permission-missing": "필요한 권한이 없습니다",
   "recovery-code-count": "{count}개여야 합니다",
+  "external-event-repeated": "{seq}번 이벤트의 출처와 사용자 지정 ID가 같습니다. 다른 ID를 사용하십시오",
   "recovery-code-invalid": "복구 코드가 틀렸거나 이미 사용되었습니다",
   "role-in-use": "{account}에 아직 {role} 역할이 있습니다. 먼저 회수하십시오",
   "role-not-assigned": "{account}에는 {scope}에 대한 {role} 역할이 없습니다",
@@ -1219,6 +1253,10 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
     "BIOS의 I/O 포트는 디스크와 NIC {max}개까지 지원하지만 cloud-init 디스크를 포함해 {devices}개가 있습니다. 일부를 제거하십시오; Linux 4.0 이상: `--virtio-transitional false`",
   "transitional-needs-bios": "virtio 1.0 이전 드라이버를 쓰는 게스트에는 BIOS 펌웨어가 필요합니다; `--firmware bios`",
   "uefi-needs-disk": "UEFI 변수를 저장할 전용 파일 기반 디스크가 없습니다; `--size 20GiB`, `--uefi-variables PATH` 또는 `--firmware bios`",
+  "first-boot-value-invalid": "{setting} 값이 너무 길거나 제어 문자를 포함합니다. 최대 {max}바이트의 한 줄로 입력하십시오",
+  "sysprep-name-invalid": "Windows에서 쓸 수 없는 컴퓨터 이름입니다. 문자, 숫자, -를 사용하되 숫자만으로 지정하지 마십시오",
+  "sysprep-needs-firmware": "Windows에는 `--firmware uefi` 또는 `--firmware bios` 옵션이 필요합니다. 그 외: `--no-sysprep`",
+  "unattend-lacks-password": "가상 머신의 암호를 사용하지 않는 파일입니다. 파일에 $AdminPassword$ 변수를 넣거나 암호를 생략하십시오",
   "unattend-needs-firmware": "Windows에는 `--firmware uefi` 또는 `--firmware bios` 옵션이 필요합니다. 직접 커널 부팅: `--no-unattend`",
   "unplugging-disk-holds-file": "분리 중인 디스크가 {path} 파일을 열고 있습니다. 끝난 뒤 다시 추가하십시오",
   "upgrade-machine-type": "{max}까지 사용하려면 업그레이드하십시오: `--machine {machine}`",

@@ -140,6 +140,11 @@ const vmForm = {
   addressesHelp: "dhcp, or such as 192.0.2.5/24.",
   gateways: (nic: string) => `Gateways of ${nic}`,
   dns: "DNS servers",
+  dnsSearch: "DNS search domains",
+  guestPassword: "Password",
+  guestPasswordHelp: "For the user, the image's default user, or Windows's Administrator. It is stored encrypted and never shown.",
+  keepsGuestPassword: "A password is set. Leave this empty to keep it. Clearing all cloud-init settings removes it.",
+  removesGuestPassword: "Remove the password",
   userData: "User data",
   userDataHelp: "#cloud-config or a script. Every viewer of the VM can read it, so do not include passwords.",
 

@@ -140,6 +140,11 @@ const vmForm: Catalogs["vmForm"] = {
   addressesHelp: "dhcp 또는 192.0.2.5/24 형식입니다.",
   gateways: (nic) => `${nic} 게이트웨이`,
   dns: "DNS 서버",
+  dnsSearch: "DNS 검색 도메인",
+  guestPassword: "암호",
+  guestPasswordHelp: "사용자, 이미지의 기본 사용자 또는 Windows Administrator의 암호입니다. 암호화하여 저장하며 표시하지 않습니다.",
+  keepsGuestPassword: "암호가 설정되어 있습니다. 비워 두면 유지됩니다. cloud-init 설정을 모두 지우면 암호도 제거됩니다.",
+  removesGuestPassword: "암호 제거",
   userData: "사용자 데이터",
   userDataHelp: "#cloud-config 또는 스크립트입니다. 가상 머신을 볼 수 있는 모든 사용자가 읽을 수 있으므로 암호를 넣지 마십시오.",
 

@@ -81,7 +81,7 @@ function VmContent({ row, tab }: { row: VmRow; tab: string | undefined }) {
           </span>
         </p>
       )}
-      {view && pointInTime === null && <BootWarnings row={row} view={view} may={may?.plug} />}
+      {view && !view.import_hold && pointInTime === null && <BootWarnings row={row} view={view} may={may?.plug} />}
       {error && <RequestError error={error} />}
       {view?.spec_pending && <PendingChanges row={row} may={may?.reboot} />}
       <TabbedContent

@@ -10,6 +10,7 @@ import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import EllipsisIcon from "@patternfly/react-icons/dist/esm/icons/ellipsis-h-icon";
 import FolderIcon from "@patternfly/react-icons/dist/esm/icons/folder-icon";
+import ImportIcon from "@patternfly/react-icons/dist/esm/icons/file-import-icon";
 import LinkIcon from "@patternfly/react-icons/dist/esm/icons/link-icon";
 import MicrochipIcon from "@patternfly/react-icons/dist/esm/icons/microchip-icon";
 import NetworkIcon from "@patternfly/react-icons/dist/esm/icons/network-wired-icon";
@@ -29,6 +30,7 @@ import { Link, useLocation } from "wouter";
 import { CLUSTERS_PAGE } from "../clusters/clusters.ts";
 import { useFormat } from "../format.ts";
 import { useSignal } from "../signal.ts";
+import { SITE_IMPORT_PAGE } from "../site-import/runs.ts";
 import { site } from "../stream.ts";
 import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
@@ -152,6 +154,7 @@ export function usePageGroups(): PageGroup[] {
       entries: [
         { to: "/people", Icon: UsersIcon, text: catalog.users.title, sections: [catalog.users.directories, catalog.access.tokens] },
         ...(purpose === "admin" || hasProjects ? [projects] : []),
+        ...(purpose === "admin" ? [{ to: SITE_IMPORT_PAGE, Icon: ImportIcon, text: catalog.siteImport.title }] : []),
         {
           to: "/site",
           Icon: CogIcon,

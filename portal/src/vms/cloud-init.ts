@@ -8,6 +8,10 @@ export interface CloudInitDraft {
   user: string;
   sshKeys: string;
   dns: string;
+  dnsSearch: string;
+  /** Empty keeps the stored password, which the API does not return. */
+  password: string;
+  removesPassword: boolean;
   userData: string;
   /** By NIC ID. */
   ipConfig: Record<string, { addresses: string; gateways: string }>;
@@ -18,11 +22,12 @@ export const CLOUD_INIT_FIELDS = {
   user: "user",
   "ssh keys": "sshKeys",
   dns: "dns",
+  "dns search": "dnsSearch",
   "user data": "userData",
   "first boot": "ipConfig",
 } as const;
 
-export function cloudInitDraft(firstBoot: FirstBoot | null | undefined): CloudInitDraft {
+export function cloudInitDraft(firstBoot: FirstBoot | null | undefined, dnsSearch: readonly string[] = []): CloudInitDraft {
   const interfaces = firstBoot?.interfaces ?? [];
   const configOf = (nic: string) => {
     const entries = interfaces.filter((it) => it.nic === nic);
@@ -34,10 +39,17 @@ export function cloudInitDraft(firstBoot: FirstBoot | null | undefined): CloudIn
     user: firstBoot?.user?.name ?? "",
     sshKeys: firstBoot?.user?.ssh_keys?.join("\n") ?? "",
     dns: firstBoot?.dns?.join(", ") ?? "",
+    dnsSearch: dnsSearch.join(", "),
+    password: "",
+    removesPassword: false,
     userData: firstBoot?.user_data ?? "",
     ipConfig: Object.fromEntries(interfaces.map(({ nic }) => [nic, configOf(nic)])),
   };
 }
+
+/** The spec's `password`, if the form changes it. */
+export const passwordOf = ({ password, removesPassword }: CloudInitDraft) =>
+  removesPassword ? { password: "" } : password === "" ? {} : { password };
 
 /** An entry has one gateway, so each gateway gets an entry with the addresses of its IP version. */
 function interfacesOf(nic: string, config: CloudInitDraft["ipConfig"][string]): NonNullable<FirstBoot["interfaces"]> {

@@ -14,6 +14,7 @@ export type VmDetails = VmView & {
   pending_reasons?: { vcpus?: string; memory_mib?: string; usb_devices?: string };
   stored_disks?: Record<string, { name: string; bytes: number }>;
   mac_addresses?: Record<string, string>;
+  import_hold?: string;
 };
 
 export const metadataOf = ({ metadata }: VmView): VmMetadata =>

@@ -1,6 +1,6 @@
 // The form state of the VM editor, and its conversion to a patch that has only the changed settings.
 
-import { type CloudInitDraft, cloudInitDraft, firstBootOf } from "./cloud-init.ts";
+import { type CloudInitDraft, cloudInitDraft, firstBootOf, passwordOf } from "./cloud-init.ts";
 import { firmwareOf, metadataOf, type Probe, type Spec, type VmDetails } from "./details.ts";
 import { FieldSyntaxError, gibOfMib, integer, linesOf, memoryMib, optionalInteger, wordsOf } from "./syntax.ts";
 
@@ -10,7 +10,7 @@ export function editDraft(view: VmDetails) {
   const { name, run_strategy, spec, scheduling } = view;
   const metadata = metadataOf(view);
   const { cpu, migration = {}, smbios } = spec;
-  const cloudInit: CloudInitDraft = cloudInitDraft(spec.first_boot);
+  const cloudInit: CloudInitDraft = cloudInitDraft(spec.first_boot, spec.dns_search);
   return {
     name,
     runStrategy: textOf(run_strategy),
@@ -144,6 +144,8 @@ function specOf(draft: EditDraft, { cdroms = [], first_boot }: Spec) {
     smbios: { uuid: draft.uuid.trim() || null, manufacturer, product, version: draft.smbiosVersion, serial, sku, family },
     // An empty object removes the settings.
     first_boot: firstBootOf(draft, first_boot) ?? {},
+    dns_search: wordsOf(draft.dnsSearch),
+    ...passwordOf(draft),
   };
 }
 

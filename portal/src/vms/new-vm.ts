@@ -2,12 +2,12 @@
 
 import { clonesPath } from "../clusters/clusters.ts";
 import { copyNic, EMPTY_NIC, type NicDraft, nicFields, type SelectedNic } from "../networks/nic-draft.ts";
-import { CLOUD_INIT_FIELDS, type CloudInitDraft, cloudInitDraft, firstBootOf } from "./cloud-init.ts";
+import { CLOUD_INIT_FIELDS, type CloudInitDraft, cloudInitDraft, firstBootOf, passwordOf } from "./cloud-init.ts";
 import { firmwareOf, type VmDetails } from "./details.ts";
 import { type FirmwareDraft, formatField, type MediumDraft, mediumFields, pathOf } from "./fields.tsx";
 import type { SizeDraft } from "./instance-type.tsx";
 import type { Plan } from "./provision.ts";
-import { diskBytes, gibOfMib, integer, memoryMib } from "./syntax.ts";
+import { diskBytes, gibOfMib, integer, memoryMib, wordsOf } from "./syntax.ts";
 
 export type Source = "template" | "image" | "iso" | "url" | "disk";
 
@@ -108,6 +108,8 @@ export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context
     memory_mib: memoryMib("memoryGib", draft.memoryGib),
     ...(draft.ha !== "" && { highly_available: draft.ha === "yes" }),
     ...(firstBoot && { first_boot: firstBoot }),
+    ...(draft.dnsSearch.trim() !== "" && { dns_search: wordsOf(draft.dnsSearch) }),
+    ...passwordOf(draft),
   };
   if (source === "template") {
     const spec = { ...common, ...(!draft.keepsNics && { nics }) };

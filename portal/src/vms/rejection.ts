@@ -34,6 +34,7 @@ export function forForm(error: Error): Error {
 /** The cloud-init settings are one field in the API, so the message identifies the form's field. */
 const CLOUD_INIT_SUBJECTS = [
   [/user.data/i, "user data"],
+  [/search domain/i, "dns search"],
   [/host ?name/i, "hostname"],
   [/\bkeys?\b/i, "ssh keys"],
   [/DNS|name server/i, "dns"],

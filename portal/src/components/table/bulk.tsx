@@ -14,7 +14,9 @@ const CONCURRENCY = 4;
 export interface BulkAction<T> {
   text: string;
   /** Throws if the request is rejected. */
-  run: (row: T) => Promise<unknown>;
+  run: (row: T, targets: readonly T[]) => Promise<unknown>;
+  /** `run` is called once, and its result applies to all targets. */
+  isOneRequest?: boolean;
   /** The title of the confirmation. */
   title?: (count: number) => string;
   /** What a destructive action loses. */
@@ -120,10 +122,11 @@ async function runAll<T>(action: BulkAction<T>, targets: readonly T[], nameOf: (
   let outcome: Outcome = { text: action.text, requested: targets.length, accepted: 0, rejected: [] };
   report(outcome);
   const queue = targets.values();
+  let shared: Promise<unknown> | undefined;
   const worker = async () => {
     for (const row of queue) {
       try {
-        await action.run(row);
+        await (action.isOneRequest ? (shared ??= action.run(row, targets)) : action.run(row, targets));
         outcome = { ...outcome, accepted: outcome.accepted + 1 };
       } catch (error) {
         outcome = { ...outcome, rejected: [...outcome.rejected, { name: nameOf(row), reason: reasonOf(error as Error) }] };
