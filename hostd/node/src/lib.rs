@@ -34,7 +34,6 @@ pub mod cluster;
 pub mod config;
 pub mod facts;
 pub mod grants;
-pub mod guest_secrets;
 pub mod headers;
 pub mod journal;
 pub mod known_peers;
@@ -58,6 +57,8 @@ pub mod text;
 pub mod upgrade;
 pub mod watchdog;
 pub mod work_limit;
+
+pub use power::guest_secrets;
 
 #[doc(hidden)]
 #[deprecated(note = "use `ca`")]

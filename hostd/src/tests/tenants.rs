@@ -281,7 +281,8 @@ async fn each_permission_opens_only_its_own_routes() {
         ),
         (
             "vm.snapshot",
-            "delete snapshot-schedule, delete snapshots/{snapshot}, post snapshots, post snapshots/{snapshot}/restore, put snapshot-schedule",
+            "delete snapshot-schedule, delete snapshots/{snapshot}, delete snapshots/{snapshot}/disks/{disk}, \
+             post snapshots, post snapshots/{snapshot}/restore, put snapshot-schedule",
         ),
         (
             "vm.edit",

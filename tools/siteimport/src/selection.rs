@@ -95,7 +95,7 @@ pub(crate) async fn affinity_groups(target: &Target, records: &[Record]) -> Resu
     Ok(bonds.collect())
 }
 
-/// Fails if a bond reaches a VM that is not selected, because the step must not stop a VM that nobody has named.
+/// Fails if a bond reaches a VM that is not selected, because the step must not stop a VM that the operator has not named.
 pub(crate) fn groups(records: &[Record], selected: &BTreeSet<Uuid>, bonds: &[Bond]) -> Result<Vec<Vec<Uuid>>> {
     let mut groups: Vec<Vec<Uuid>> =
         records.iter().filter(|it| selected.contains(&it.vm)).map(|it| vec![it.vm]).collect();

@@ -14,6 +14,7 @@
 
 pub mod agents;
 pub mod checks;
+pub mod guest_secrets;
 mod kdump;
 mod metadata;
 pub mod secrets;

@@ -168,7 +168,7 @@ fn is_permanent(entry: &StateEntry) -> bool {
         | HostCapabilities(..) | HostAddresses(..) | PathFailures(..) | HostNetworkOptions(..) => true,
         // History.
         RemovedHost(..) | History(..) | Token(..) | Session(..) | TokenUser(..) | TokenCreator(..) | EndedJob(..)
-        | TpmReset(..) | EndedBackupTask(..) | BackupGroup(..) => true,
+        | TpmReset(..) | EndedBackupTask(..) | BackupGroup(..) | ExternalEventId(..) => true,
         // Of ended tasks, and of the disks of a deleted domain, which an import returns to their project.
         Owner(object, _) | ProjectObject((_, object), ()) => object.is_task() || matches!(object, OwnedObject::Disk(_)),
         _ => false,

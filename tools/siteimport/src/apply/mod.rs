@@ -143,6 +143,10 @@ impl<S: Source> Applier<'_, S> {
             existing =
                 items(self.get(&path).await?).iter().find(|it| it["name"] == body["name"]).map(|it| it.id().to_owned());
         }
+        // An update would not complete the project of a quota whose creation was interrupted. No VM is in it yet.
+        if let Some(id) = existing.take_if(|_| draft.object.kind == "quota" && creation.digest.is_none()) {
+            self.target.ovirt("DELETE", &format!("{collection}/{id}"), &Value::Null).await?;
+        }
         let id = match existing {
             Some(id) => {
                 // A pool has grown with its members, and no object changes its data center.

@@ -16,6 +16,7 @@ use crate::{Result, Site, stored};
 
 /// Besides the stored elements. One that ends with a slash is a prefix.
 const INHERITED: &[&str] = &[
+    super::settings::CHIPSET,
     attachments::IDE_PREFIX,
     boot::BOOTABLE_PREFIX,
     boot::KINDS,

@@ -23,6 +23,7 @@ pub(super) const CPU_SHARES: &str = "ovirt/cpu_shares";
 pub(super) const SERIAL_POLICY: &str = "ovirt/serial_policy";
 /// The requested guarantee in MiB of a VM without ballooning. It applies while Quorate guarantees all of its memory.
 pub(super) const GUARANTEE_WITHOUT_BALLOON: &str = "ovirt/guarantee_without_balloon";
+pub(super) const CHIPSET: &str = "ovirt/chipset";
 
 /// Guests of this type may have drivers from before virtio 1.0.
 pub(super) const I440FX: &str = "i440fx_sea_bios";
@@ -140,6 +141,7 @@ impl Settings {
         });
         let max_memory_bytes = input.number::<u64>("memory_policy/max")?;
         let annotations = json!({
+            CHIPSET: firmware.map(|_| if is_transitional { I440FX } else { "" }),
             OS_TYPE: os, INSTANCE_TYPE: size["id"], SERIAL_POLICY: serial_policy,
             time_zone::NAME: time_zone.map(|it| it.0),
             time_zone::OFFSET: offset.map(|minutes| if minutes == 0 { String::new() } else { minutes.to_string() }),

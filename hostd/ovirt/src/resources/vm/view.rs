@@ -62,6 +62,8 @@ fn definition(vm: &Vm) -> Value {
     let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     let is_passthrough = matches!(spec.cpu.model, CpuModel::Host | CpuModel::HostNested);
     let serial = Some(&spec.smbios.serial).filter(|serial| !serial.is_empty());
+    // Clients of a VM that got transitional devices in another way have always seen Q35.
+    let is_i440fx = spec.virtio_transitional && vm.annotation(settings::CHIPSET) == Some(I440FX);
     json!({
         "memory": memory, "_memory_mib": spec.memory_mib, "cpu_shares": settings::cpu_shares(vm),
         "memory_policy": {
@@ -75,7 +77,7 @@ fn definition(vm: &Vm) -> Value {
             "boot": {"devices": {"device": boot::shown(vm)}},
             "kernel": given(&spec.kernel), "initrd": spec.initrd, "cmdline": given(&spec.cmdline),
         },
-        "bios": {"type": if spec.virtio_transitional { Some(I440FX) } else { firmware }}, "tpm_enabled": spec.tpm,
+        "bios": {"type": if is_i440fx { Some(I440FX) } else { firmware }}, "tpm_enabled": spec.tpm,
         "high_availability": {"enabled": spec.highly_available, "priority": vm.scheduling.priority},
         "time_zone": time_zone::render(vm),
         "serial_number": {"policy": serial.map_or(policy, |_| "custom"), "value": serial},
