@@ -210,7 +210,8 @@ class Admin(Case):
         listed = own.permissions_service().list(follow="role")
         self.assertEqual({it.role.name: bool(it.vm) for it in listed}, {"Janitor": True, "PowerUserRole": False})
         body = {"name": "carls", "cluster": {"name": "Default"}}
-        self.assertEqual(self.site.request("POST", f"{API}/vms", body, token)[0], 201)
+        status, text, _ = self.site.request("POST", f"{API}/vms", body, token)
+        self.assertEqual(status, 201, text)
         self.assertEqual(self.site.request("DELETE", "/v1/vms/carls", {"dry_run": True}, token)[0], 403)
 
     def test_tags_keys_and_searches(self):

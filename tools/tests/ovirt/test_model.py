@@ -193,7 +193,7 @@ class Api(Case):
     def test_stored_elements_come_back_and_rejected_ones_fail(self):
         site = self.site
         for name, path in self.objects().items():
-            before, stored = self.get(path), {}
+            stored = {}
             for element, (kind, value_type, values, reason) in TABLE[name].items():
                 if kind == "rejected":
                     with self.subTest(f"{name}/{element}"):
@@ -211,6 +211,8 @@ class Api(Case):
                         tree = tree.setdefault(parent, {})
                     tree[last] = content
             with self.subTest(name):
+                # Other tests leave values on the objects that all share.
+                before = site.json("PUT", path, emptied)
                 try:
                     site.json("PUT", path, body)
                     shown = self.get(path)

@@ -48,6 +48,8 @@ V1_WRITES = [
 WITHOUT_WRITE = r".*/(iscsilogin|commitnetconfig|refresh|extend|commitsnapshot|undosnapshot|nics/\*/activate)"
 # These need an export domain or an iSCSI domain. test_disks.py checks the roles of exports.
 WITHOUT_WRITE += r"|.*/(sparsify|export|clear)|.*storagedomains/\*/(vms|templates)/.*|.*storageconnections.*"
+# These need a file on the host that serves them. test_ova.py checks their role.
+WITHOUT_WRITE += r"|.*/exporttopathonhost|POST external\w*imports"
 
 
 def routes():

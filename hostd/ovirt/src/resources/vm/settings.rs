@@ -141,7 +141,7 @@ impl Settings {
         });
         let max_memory_bytes = input.number::<u64>("memory_policy/max")?;
         let annotations = json!({
-            CHIPSET: firmware.map(|_| if is_transitional { I440FX } else { "" }),
+            CHIPSET: is_transitional.then_some(I440FX),
             OS_TYPE: os, INSTANCE_TYPE: size["id"], SERIAL_POLICY: serial_policy,
             time_zone::NAME: time_zone.map(|it| it.0),
             time_zone::OFFSET: offset.map(|minutes| if minutes == 0 { String::new() } else { minutes.to_string() }),
