@@ -76,7 +76,7 @@ class TargetSite:
 class EngineProxy(ThreadingHTTPServer):
     """`intercept(request)` may return a response, as (status, body) or (status, body, headers)."""
 
-    daemon_threads = True
+    daemon_threads, request_queue_size = True, 128
 
     def __init__(self):
         super().__init__((LAN_ADDRESS, 0), EngineRequest)
@@ -127,7 +127,7 @@ class EngineRequest(BaseHTTPRequestHandler):
 class SocketProxy(socketserver.ThreadingUnixStreamServer):
     """Before the socket of a site. `on_write()` is called when the response to a write arrives."""
 
-    daemon_threads = True
+    daemon_threads, request_queue_size = True, 128
 
     def __init__(self, target):
         super().__init__(f"{target.name}.sock", SocketRelay)

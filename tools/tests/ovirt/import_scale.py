@@ -50,6 +50,9 @@ class Scale(ImportCase):
     def test_a_site_moves(self):
         names, pool = [f"vm{number:03}" for number in range(COUNT)], ThreadPoolExecutor(4)
         self.site.cli("network create prod --vlan 100")
+        # The target has one host.
+        for it in self.sites():
+            it.cli("cluster set Default --cpu-overcommit 10000")
 
         def create(number):
             # Not every kernel has VLANs, so the tagged network has no guests.

@@ -280,7 +280,7 @@ class Infrastructure(Case):
             values = {it.name: it.values[0].datum for it in vm.statistics_service().list()}
             return len(span) == 2 and span == last_span() and (span, values)
 
-        vm = self.guest("busy", "--vcpus 2")
+        vm = self.guest("two-vcpus", "--vcpus 2")
         vm.start()
         self.reach(vm, "up")
         vm_id, host = vm.get().id, self.connection.follow_link(vm.get().host).name

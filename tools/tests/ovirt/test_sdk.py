@@ -212,8 +212,8 @@ class Changing(Case):
         self.vms.add(t.Vm(name="thin", cluster=cluster, template=t.Template(name="golden")))
         self.vms.add(t.Vm(name="older", cluster=cluster, snapshots=[t.Snapshot(id=snapshot.id)]))
         until("the clones are ready", lambda: not self.vms.list(search="status=image_locked"))
-        vm.clone(vm=t.Vm(name="twin"))
-        for name, mib in [("thin", 96), ("older", 64), ("twin", 96)]:
+        vm.clone(vm=t.Vm(name="cloned"))
+        for name, mib in [("thin", 96), ("older", 64), ("cloned", 96)]:
             (clone,) = until(f"{name} is ready", lambda name=name: self.vms.list(search=f"name={name} and status=down"))
             self.assertEqual((clone.memory, clone.os.type), (mib * MIB, "rhel_9x64"))
             self.vms.vm_service(clone.id).remove(detach_only=True)
@@ -246,7 +246,7 @@ class Administering(Case):
         quota = center.quotas_service().quota_service(by_name(center.quotas_service(), "blue").id)
         quota.quota_cluster_limits_service().add(t.QuotaClusterLimit(cluster=cluster, memory_limit=0.5, vcpu_limit=-1))
         self.assertEqual(quota.quota_storage_limits_service().add(t.QuotaStorageLimit(limit=3)).limit, 3)
-        self.fails(409, "512 MiB", self.vms.add, t.Vm(name="large", cluster=cluster))
+        self.fails(409, "512 MiB", self.vms.add, t.Vm(name="over-quota", cluster=cluster))
         site.heal()
 
         networks, profiles = self.system.networks_service(), self.system.vnic_profiles_service()

@@ -213,13 +213,13 @@ class StoragePrimitives(Case):
     @slow
     @with_kvm
     def test_an_overlay_keeps_the_snapshot_of_a_running_guest(self):
-        self.guest("busy")
-        self.site.cli("vm start busy --wait")
-        self.rejected("stop", "POST", "disks/busy-root/overwrites", {"in_place": True})
-        self.run_job("POST", "vms/busy/snapshots", {"name": "now", "disks": ["busy-root"]})
-        expected = self.send("GET", "disks/busy-root/content?snapshot=now")[1]
-        self.run_job("POST", "disks", {"name": "busy-view", "copy_of": "busy-root", "snapshot": "now", "overlay": True})
-        self.site.cli("snapshot delete busy now")
-        self.assert_stored("busy-view", expected)
-        self.ok("DELETE", "disks/busy-view")
-        until("the deferred merge is done", lambda: len(self.site.show("disk show busy-root")["layers"]) == 1)
+        self.guest("writing")
+        self.site.cli("vm start writing --wait")
+        self.rejected("stop", "POST", "disks/writing-root/overwrites", {"in_place": True})
+        self.run_job("POST", "vms/writing/snapshots", {"name": "now", "disks": ["writing-root"]})
+        expected = self.send("GET", "disks/writing-root/content?snapshot=now")[1]
+        self.run_job("POST", "disks", {"name": "writing-view", "copy_of": "writing-root", "snapshot": "now", "overlay": True})
+        self.site.cli("snapshot delete writing now")
+        self.assert_stored("writing-view", expected)
+        self.ok("DELETE", "disks/writing-view")
+        until("the deferred merge is done", lambda: len(self.site.show("disk show writing-root")["layers"]) == 1)

@@ -63,12 +63,12 @@ class Updates(Case):
         self.assertEqual((kind, json.loads(parts)[1]), ("#cloud-config-archive", OWNER["custom_script"]))
 
     def test_each_element_of_the_initialization_changes_alone(self) -> None:
-        site, path = self.site, f"vms/{self.blank('partial').get().id}"
+        site, path = self.site, f"vms/{self.blank('one-by-one').get().id}"
         site.json("POST", f"{path}/nics", {"name": "nic1", "vnic_profile": {"name": "ovirtmgmt"}})
         nics = {"nic_configuration": [{"name": "eth0", "ip": {"address": "10.0.0.79", "netmask": "24"}}]}
         expected = OWNER | {"host_name": "first", "dns_servers": "10.0.0.254"}
         site.json("PUT", path, {"initialization": expected | {"nic_configurations": nics}})
-        defined = self.spec("partial")["first_boot"]
+        defined = self.spec("one-by-one")["first_boot"]
         for name, value in [
             ("host_name", "second"),
             ("timezone", "Asia/Seoul"),
@@ -88,11 +88,11 @@ class Updates(Case):
         site.json("PUT", path, {"initialization": shown})
         user, data = {"name": "bob", "ssh_keys": [ssh_key("other")]}, "#cloud-config\nssh_deletekeys: true\n"
         changed = {"host_name": "second", "dns": ["10.0.0.253"], "user": user, "user_data": data}
-        self.assertEqual(self.spec("partial")["first_boot"], defined | changed)
+        self.assertEqual(self.spec("one-by-one")["first_boot"], defined | changed)
         site.request("PUT", f"{API}/{path}", "<vm><initialization><nic_configurations/></initialization></vm>")
-        self.assertNotIn("10.0.0.79", json.dumps(self.spec("partial")))
+        self.assertNotIn("10.0.0.79", json.dumps(self.spec("one-by-one")))
         site.request("PUT", f"{API}/{path}", "<vm><initialization/></vm>")
-        self.assertIsNone(self.spec("partial").get("first_boot"))
+        self.assertIsNone(self.spec("one-by-one").get("first_boot"))
 
     def test_an_empty_script_clears_the_unattend_file(self) -> None:
         path = f"vms/{self.blank('unattended').get().id}"
