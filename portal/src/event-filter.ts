@@ -30,7 +30,7 @@ export const WARNING_KINDS = [
 
 const hasFailure = ({ failure }: EventView["data"]) => typeof failure === "string" && failure !== STORED_REASONS["job-canceled"];
 const isUnrequestedAbort = ({ reason }: EventView["data"]) => reason !== "cancelled";
-/** The events that end a task are warnings only if it failed, and external events only if they say so. */
+/** The events that end a task are warnings only if it failed, and external events only by their severity. */
 const IS_TASK_FAILURE: Record<string, ((data: EventView["data"]) => boolean) | undefined> = {
   JobEnded: hasFailure,
   MigrationAborted: isUnrequestedAbort,

@@ -41,7 +41,7 @@ function storedSource(): Source {
 
 export const source = new Signal(storedSource());
 
-/** The password is never stored, so a reload asks for it again. */
+/** The password is never stored, so a reload prompts for it again. */
 export function changeSource(changes: Partial<Source>): void {
   source.set({ ...source.value, ...changes });
   try {

@@ -10,7 +10,7 @@ const ABOVE_VMS: &[ScopeKind] = &[Site, DataCenter, Cluster];
 const CUSTOM: &str = "";
 
 /// oVirt's name, Quorate's role, and the objects on which the two correspond. On a wider object the role would grant
-/// much more than its name says. An assignment shows as the first entry that fits.
+/// much more than its name implies. An assignment shows as the first entry that fits.
 const MAPPINGS: &[(&str, &str, &[ScopeKind])] = &[
     ("DataCenterAdmin", "admin", &[DataCenter]),
     ("ClusterAdmin", "admin", &[Cluster]),

@@ -29,7 +29,7 @@ pub(super) fn collections() -> Vec<Collection> {
         .collect()
 }
 
-/// The profiles that clients have added, whoever calls, because they limit the disks of all users.
+/// The profiles that clients have added, for any caller, because they limit the disks of all users.
 async fn added(call: &Call) -> Result<Vec<Value>> {
     Ok(records::among(&*call.object_annotations().await?, KIND))
 }

@@ -203,7 +203,7 @@ impl<'a> NetworkSetup<'a> {
         };
         let assignments = input.each("ip_address_assignments/ip_address_assignment");
         let is_moved = known.is_some_and(|it| it.nic != nic);
-        // Quorate cannot tell how another manager has configured an address.
+        // Quorate cannot detect how another manager has configured an address.
         let is_foreign = known.is_some_and(|it| {
             !self.config.interfaces.contains_key(&it.interface) && self.state.addresses(&it.interface).next().is_some()
         });

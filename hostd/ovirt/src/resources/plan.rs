@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_tells_what_is_lost() {
+    fn a_plan_lists_what_is_lost() {
         let [super_user, power_user] =
             ["0000-000000000001", "0001-000000000002"].map(|end| json!({"id": format!("00000000-0000-0000-{end}")}));
         assert_eq!((permission(&super_user, "system"), rank(&super_user, "vm")), (Support::Kept, Some(3)));

@@ -32,7 +32,7 @@ pub(super) fn collections() -> Vec<Collection> {
     vec![entries]
 }
 
-/// The entries of all data centers, whoever calls, because they limit the NICs of all users.
+/// The entries of all data centers, for any caller, because they limit the NICs of all users.
 pub(super) async fn all(call: &Call) -> Result<Vec<Value>> {
     Ok(records::among(&*call.object_annotations().await?, KIND))
 }

@@ -112,10 +112,10 @@ impl Invocation {
         if let Some(mib) = request.bandwidth_mib {
             it.option("bandwidth", format!("{mib}MiB/s"));
         }
-        let asks = matches!(request.step, SiteImportStep::Cutover | SiteImportStep::Rollback | SiteImportStep::Finish);
+        let prompts = matches!(request.step, SiteImportStep::Cutover | SiteImportStep::Rollback | SiteImportStep::Finish);
         let flags = [
             ("--json-lines", true),
-            ("--yes", asks),
+            ("--yes", prompts),
             ("--overwrite", request.overwrite),
             ("--discard-changes", request.discard_changes),
             ("--split-groups", request.split_groups),

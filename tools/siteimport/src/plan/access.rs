@@ -1,4 +1,4 @@
-//! Users, groups, roles and permissions. Nobody gets access to an object that they lack on the source, unless the
+//! Users, groups, roles and permissions. No user gets access to an object that they lack on the source, unless the
 //! operator overrides a warning.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -16,7 +16,7 @@ use crate::wire::{Tree, reference};
 
 /// Followed by the VM's id.
 pub(in crate::resources) const GROUP_PREFIX: &str = "ovirt-hosts-";
-/// Tells `pinned` from `user_migratable`.
+/// Distinguishes `pinned` from `user_migratable`.
 pub(super) const PINNED: &str = "ovirt/pinned";
 /// Spares the other VMs a read of the groups.
 const HAS_GROUP: &str = "ovirt/has_hosts";
