@@ -65,6 +65,8 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
             // Five-level paging lengthens every emulated page walk, twice over in a nested guest. With fast string
             // operations, Linux and libc copy memory by `rep movsb`, which the emulator runs a byte at a time.
             add("cpu", "max,la57=off,erms=off,fsrm=off".to_owned());
+            add("d", "cpu_reset".to_owned());
+            add("D", dir.reset_log(host).display().to_string());
         }
         Accelerator::Kvm => {
             add("accel", "kvm".to_owned());

@@ -91,6 +91,11 @@ impl LabDir {
         self.logs().join(format!("{host}.qemu.log"))
     }
 
+    /// The emulator's record of CPU resets, which is the only trace of a triple fault.
+    pub fn reset_log(&self, host: HostId) -> PathBuf {
+        self.logs().join(format!("{host}.reset.log"))
+    }
+
     pub fn daemon_log(&self) -> PathBuf {
         self.logs().join("daemon.log")
     }

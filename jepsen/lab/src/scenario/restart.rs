@@ -165,7 +165,9 @@ async fn kill_during_start(stage: &Stage, guest: &Guest, via: HostId, runner: Ho
             .await?;
     }
     stage.quorate(via, &["vm", "stop", &guest.name, "--power-off", "--wait"]).await?;
-    let read_peak = "touch /tmp/enough; until [ -s /tmp/most-vmm ]; do usleep 100000; done; cat /tmp/most-vmm";
+    // The file is missing if the host has rebooted.
+    let read_peak = "touch /tmp/enough; while [ -e /tmp/most-vmm -a ! -s /tmp/most-vmm ]; do usleep 100000; done; \
+                     cat /tmp/most-vmm";
     let seen = stage.sh(runner, read_peak).await?;
     let vmms = seen.trim().parse().with_context(|| format!("unexpected watcher output {seen:?}"))?;
     Ok(Killed { settled, vmms })

@@ -37,8 +37,8 @@ const FIRST_BOOT_TIMEOUT_S: u64 = 900;
 const COMMAND_TIMEOUT_S: u64 = 240;
 const PROBE_RETRIES: u32 = 3;
 const BOOT_TRIES: u32 = 3;
-/// Kernel messages on a host's serial line that indicate an emulator failure.
-const EMULATOR_FAILURE_MARKERS: [&str; 2] = ["Kernel panic", "soft lockup"];
+/// The kernel prints one of these when software requests a reboot.
+const REBOOT_REQUEST_MARKERS: [&str; 2] = ["reboot: Restarting system", "sysrq:"];
 
 /// What a program in a host printed, and its exit code.
 pub struct CommandOutput {
@@ -236,17 +236,17 @@ impl Stage {
         Ok(boots)
     }
 
-    /// Power-cycles each host that the emulator hung. Also detects hosts that panicked and rebooted since `before`.
-    /// Returns whether there were any.
+    /// Power-cycles each host that the emulator hung. Also detects hosts that crashed and rebooted since `before`,
+    /// which needs hosts without a watchdog, because a triple fault prints nothing. Returns whether there were any.
     pub async fn revive(&self, before: Option<&BTreeMap<HostId, String>>) -> Result<bool> {
         let mut revived = false;
         for host in self.hosts() {
             if let Ok(boot) = self.sh(host, "cat /proc/sys/kernel/random/boot_id").await {
                 let log = std::fs::read_to_string(self.dir.serial_log(host)).unwrap_or_default();
-                let panicked = EMULATOR_FAILURE_MARKERS.iter().any(|words| log.contains(words));
-                if panicked && before.is_some_and(|before| before.get(&host) != Some(&boot)) {
+                let was_requested = REBOOT_REQUEST_MARKERS.iter().any(|marker| log.contains(marker));
+                if !was_requested && before.is_some_and(|before| before.get(&host).is_some_and(|old| *old != boot)) {
                     revived = true;
-                    println!("  {host} panicked in the emulator and rebooted");
+                    println!("  {host} crashed in the emulator and rebooted");
                     self.wait_for_hostd(host).await?;
                 }
                 continue;
