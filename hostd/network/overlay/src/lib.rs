@@ -22,7 +22,7 @@
 //! | `claim` | the probes, lifetimes and announcements of addresses that move between hosts |
 //! | `traffic`, `capture` | the connections, drop counters and frames of single guests |
 //! | `server` | its DHCP and DNS server process |
-//! | `underlay`, `wireguard`, `probe` | the tunnel between hosts, and its health |
+//! | `underlay`, `wireguard`, `probe`, `reachability` | the tunnel between hosts, and its health |
 //! | `health` | the synthetic guests, which measure the paths of real ones |
 //! | `denied` | the hosts and servers that guests may not reach |
 //! | `firewall`, `host` | NAT and forwarding in the host's namespace; the host's addresses and routes |
@@ -61,6 +61,7 @@ mod policy;
 mod ports;
 mod probe;
 mod program;
+mod reachability;
 mod reconcile;
 mod routing;
 mod routing_guard;
@@ -81,6 +82,7 @@ pub use host::{HostNetwork, UPLINK_PREFIX, check_support, host_addresses, larges
 pub use namespace::Namespace;
 pub use physical::{SegmentProbe, SegmentReport, bridge_mtu, diagnose};
 pub use policy::{DropCount, DropLogEntry, TrackedConnection};
-pub use probe::{ProbeResult, ProbeRound, Reachability};
+pub use probe::{ProbeResult, ProbeRound};
+pub use reachability::Reachability;
 pub use reconcile::{Config, Overlay, Warning};
 pub use tap::{open as open_tap, open_queues as open_tap_queues};

@@ -1,38 +1,41 @@
 //! Detects blocked overlay ports, and paths that drop large frames, with full-size ICMP echo requests through the
 //! tunnels. The peer's kernel responds, so a probe depends neither on its hostd nor on its release.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with, sockopt};
 use statemachine::HostId;
-use statemachine::network::OverlayStatus;
 
 use crate::error::{OperationContext, Result};
 use crate::namespace::Namespace;
 use crate::underlay::VXLAN_BYTES;
 
-/// The rounds in a row without a response that make a peer unreachable.
-const FAILURES: u8 = 3;
-/// Besides the suspects, so that the work of a host does not grow with the site.
-const PEERS_PER_ROUND: usize = 16;
+/// The probes in a row without a response that make a peer unreachable.
+pub(crate) const FAILURES: u8 = 3;
+/// For each attempt of [`ProbeRound::unreachable`].
+const PLAIN_TIMEOUT: Duration = Duration::from_millis(800);
+/// If two hosts start a WireGuard handshake at the same time, both fail, and retry after up to 5.4 s.
+const ENCRYPTED_TIMEOUT: Duration = Duration::from_millis(2200);
 /// Type 8, code 0, the checksum, identifier 0 and sequence number 0. Padding with zeros keeps the checksum.
 const ECHO_REQUEST: [u8; 8] = [8, 0, 0xf7, 0xff, 0, 0, 0, 0];
 const ECHO_REPLY: u8 = 0;
 const IPV4_HEADER_BYTES: u16 = 20;
-/// Enough for the jumbo frames of a round. The kernel doubles the value.
-const BUFFER_BYTES: usize = 2 << 20;
+/// Enough for a jumbo frame. The kernel doubles the value.
+const BUFFER_BYTES_PER_TARGET: usize = 32 << 10;
 
 /// A host, and whether the probe goes through WireGuard.
-type Target = (HostId, bool);
+pub(crate) type Target = (HostId, bool);
 
 /// Whether each target responded.
 pub type ProbeResult = BTreeMap<Target, bool>;
 
 /// One request to each peer. It holds no lock while it waits.
+#[derive(Clone)]
 pub struct ProbeRound {
+    pub(crate) own: HostId,
     pub(crate) namespace: Arc<Namespace>,
     /// Each with the largest MTU of the networks that the probe stands for.
     pub(crate) targets: BTreeMap<Ipv4Addr, (Target, u16)>,
@@ -44,8 +47,10 @@ impl ProbeRound {
         let open = || socket_with(AddressFamily::INET, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::ICMP));
         // `UdpSocket` only provides `sendto` and `recvfrom` for the raw socket.
         let socket = UdpSocket::from(self.namespace.run(|| open().during("open a socket for overlay probes"))?);
-        sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER_BYTES)
-            .and_then(|()| sockopt::set_socket_send_buffer_size_force(&socket, BUFFER_BYTES))
+        // The socket also receives the requests of the peers.
+        let buffer_bytes = self.targets.len().max(64) * BUFFER_BYTES_PER_TARGET;
+        sockopt::set_socket_recv_buffer_size_force(&socket, buffer_bytes)
+            .and_then(|()| sockopt::set_socket_send_buffer_size_force(&socket, buffer_bytes))
             .during("size the probe socket")?;
         let mut result: ProbeResult = self.targets.values().map(|(target, _)| (*target, false)).collect();
         // A peer that cannot be sent to does not respond.
@@ -62,6 +67,17 @@ impl ProbeRound {
         }
         Ok(result)
     }
+
+    /// The peers that miss [`FAILURES`] probes in a row. Blocks for several seconds if there is one.
+    pub(crate) fn unreachable(mut self) -> Result<Vec<HostId>> {
+        let is_encrypted = self.targets.values().any(|((_, encrypted), _)| *encrypted);
+        let timeout = if is_encrypted { ENCRYPTED_TIMEOUT } else { PLAIN_TIMEOUT };
+        for _ in 0..FAILURES {
+            let result = self.clone().run(timeout)?;
+            self.targets.retain(|_, (target, _)| !result[&*target]);
+        }
+        Ok(self.targets.into_values().map(|((host, _), _)| host).collect())
+    }
 }
 
 /// A request that is as large on the wire as a guest's packet of `mtu` bytes. In WireGuard, a guest's packet has the
@@ -73,53 +89,6 @@ fn echo_request(mtu: u16, encrypted: bool) -> Vec<u8> {
     request
 }
 
-/// Counts the failures of each peer, so that one lost packet or a slow handshake raises no alarm.
-#[derive(Debug, Default)]
-pub struct Reachability {
-    failures: BTreeMap<Target, u8>,
-    /// The peers that [`Reachability::sample`] has left out of the current round.
-    skipped: BTreeSet<Target>,
-    /// The last peer that has had its turn.
-    cursor: Option<Target>,
-}
-
-impl Reachability {
-    /// Continues from the host's last report, so that a restart of hostd does not clear an alarm.
-    pub fn from_report(status: &OverlayStatus) -> Reachability {
-        let of = |encrypted| status.unreachable(encrypted).iter().map(move |host| ((*host, encrypted), FAILURES));
-        Reachability { failures: of(true).chain(of(false)).collect(), ..Reachability::default() }
-    }
-
-    /// Limits a round to the peers whose turn it is, and to those whose failure is not confirmed yet.
-    pub fn sample(&mut self, round: &mut ProbeRound) {
-        let chosen = self.choose(round.targets.values().map(|(target, _)| *target).collect());
-        round.targets.retain(|_, (target, _)| chosen.contains(target));
-    }
-
-    fn choose(&mut self, all: BTreeSet<Target>) -> BTreeSet<Target> {
-        let (had_turn, waiting): (Vec<Target>, Vec<Target>) = all.iter().partition(|it| Some(**it) <= self.cursor);
-        let turn: Vec<Target> = waiting.into_iter().chain(had_turn).take(PEERS_PER_ROUND).collect();
-        self.cursor = turn.last().copied();
-        let suspects = self.failures.iter().filter(|(_, failures)| **failures < FAILURES).map(|(target, _)| *target);
-        let chosen: BTreeSet<Target> = suspects.take(2 * PEERS_PER_ROUND).chain(turn).collect();
-        self.skipped = &all - &chosen;
-        chosen
-    }
-
-    /// Peers that are neither in the round nor skipped are forgotten.
-    pub fn record(&mut self, round: &ProbeResult) {
-        let (before, skipped) = (std::mem::take(&mut self.failures), std::mem::take(&mut self.skipped));
-        let failed = round.iter().filter(|(_, has_responded)| !**has_responded);
-        self.failures.extend(failed.map(|(target, _)| (*target, before.get(target).unwrap_or(&0).saturating_add(1))));
-        self.failures.extend(before.into_iter().filter(|(target, _)| skipped.contains(target)));
-    }
-
-    pub fn unreachable(&self, encrypted: bool) -> BTreeSet<HostId> {
-        let failing = self.failures.iter().filter(|(target, failures)| target.1 == encrypted && **failures >= FAILURES);
-        failing.map(|((host, _), _)| *host).collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -129,30 +98,5 @@ mod tests {
         // The probe's IPv4 header, and the outer IPv4 and UDP headers with those of WireGuard or of VXLAN and Ethernet.
         assert_eq!(echo_request(1390, true).len() + 20 + 28 + 32, 1500);
         assert_eq!(echo_request(1450, false).len() + 20 + 28 + 22, 1500);
-    }
-
-    #[test]
-    fn rounds_of_a_bounded_size_find_all_failures_and_recoveries_among_500_hosts() {
-        let all: BTreeSet<Target> = (1..500).map(|id| (HostId(id), true)).collect();
-        let mut reachability = Reachability::default();
-        for blocked in [BTreeSet::from([HostId(77)]), all.iter().map(|it| it.0).collect(), BTreeSet::new()] {
-            for _ in 0..34 {
-                let chosen = reachability.choose(all.clone());
-                assert!(chosen.len() <= 3 * PEERS_PER_ROUND);
-                reachability.record(&chosen.into_iter().map(|it| (it, !blocked.contains(&it.0))).collect());
-            }
-            assert_eq!(reachability.unreachable(true), blocked);
-        }
-    }
-
-    #[test]
-    fn a_peer_is_unreachable_after_three_failures_in_a_row() {
-        let mut reachability = Reachability::default();
-        let mut after = |has_responded| {
-            reachability.record(&[((HostId(2), true), has_responded)].into());
-            assert!(reachability.unreachable(false).is_empty());
-            reachability.unreachable(true).len()
-        };
-        assert_eq!([false, false, true, false, false, false, false, true].map(&mut after), [0, 0, 0, 0, 0, 1, 1, 0]);
     }
 }

@@ -324,7 +324,7 @@ impl Overlay {
                 }
             }
         }
-        Some(ProbeRound { namespace: self.underlay.as_ref()?.namespace.clone(), targets })
+        Some(ProbeRound { own: own.host, namespace: self.underlay.as_ref()?.namespace.clone(), targets })
     }
 
     /// The netlink requests that this process has sent to the namespaces of the current networks.

@@ -23,6 +23,7 @@ use statemachine::{HostId, State, reasons};
 use self::bridge::BridgeProbe;
 use self::guest::{GuestAddresses, GuestSettings, SyntheticGuest};
 use self::hints::Hints;
+use self::probe::TunnelProbe;
 use self::trial::{CLOSED_PORT, PathTrials};
 use crate::error::{Error, Result};
 use crate::physical::layer2_guest_hosts;
@@ -106,7 +107,10 @@ impl Overlay {
         let (paths, untested) = (to_guests.collect(), lonely.into_iter().collect());
         if let Some(encrypted) = state.tunnel_encryption(name) {
             let port = state.overlay_address(own, encrypted).map_or(0, |address| address.port());
-            let mut probe = PathProbe { guest, mtu, paths, untested, bridge: None, hints: Hints::Overlay { port } };
+            let checked = self.checks.hosts(number).filter(|_| scope == ProbeScope::Check);
+            let (tunnels, hints) =
+                (checked.and_then(|hosts| self.tunnel_probe(hosts, encrypted)), Hints::Overlay { port });
+            let mut probe = PathProbe { guest, mtu, paths, untested, bridge: None, tunnels, hints };
             // A layer 2 overlay has no gateway.
             let Some(network) = state.networks.get(name) else { return Ok(probe) };
             probe.paths.push(PathTrials::gateway(addresses.ip, network.gateway(), mtu));
@@ -123,7 +127,7 @@ impl Overlay {
         // Tagged frames bypass the host's firewall by default.
         let bridge = bridge.filter(|(_, ports)| network.vlan.is_none() && !ports.is_empty());
         let bridge = bridge.map(|(bridge, ports)| BridgeProbe { bridge, ports, target });
-        Ok(PathProbe { guest, mtu, paths, untested, bridge, hints })
+        Ok(PathProbe { guest, mtu, paths, untested, bridge, tunnels: None, hints })
     }
 
     /// A measurement of outbound access overrules what the text of the host's firewall rules suggests.
@@ -132,6 +136,15 @@ impl Overlay {
         if let Some(network) = self.networks.values_mut().find(|network| network.name == name) {
             network.is_outbound_open = is_open;
         }
+    }
+
+    /// `None` if the synthetic guest probes all of `hosts`.
+    fn tunnel_probe(&self, hosts: &BTreeSet<HostId>, encrypted: bool) -> Option<TunnelProbe> {
+        let named = |host| Some((host, self.state().hosts.get(&host)?.name.clone()));
+        let unsampled: BTreeMap<_, _> = ring(hosts, self.config.host).skip(CHECKED_PEERS).filter_map(named).collect();
+        let mut round = self.probe_round().filter(|_| !unsampled.is_empty())?;
+        round.targets.retain(|_, (target, _)| target.1 == encrypted && hosts.contains(&target.0));
+        Some(TunnelProbe { round, unsampled })
     }
 
     /// The targets of these paths are the hosts themselves, so they need no guest on the network.

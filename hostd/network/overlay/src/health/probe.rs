@@ -1,10 +1,11 @@
 //! Measures the paths of one network.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use statemachine::network::{NetworkPath, PathResult, PathStatus};
-use statemachine::reasons;
+use statemachine::{HostId, reasons};
 
 use super::bridge::BridgeProbe;
 use super::exchange::{Outcome, Probe, exchange};
@@ -12,11 +13,31 @@ use super::hints::Hints;
 use super::trial::{PathTrials, Trial};
 use crate::error::{OperationContext, Result};
 use crate::namespace::Namespace;
+use crate::probe::ProbeRound;
 
 /// For three probes.
 const TIMEOUT: Duration = Duration::from_millis(1200);
 /// Long enough for a target that has exhausted its ICMP rate limit to respond again.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(2400);
+
+/// The probes of a check through the tunnels to all hosts, of which the synthetic guest reaches only a sample.
+pub(super) struct TunnelProbe {
+    pub(super) round: ProbeRound,
+    /// The names of the hosts outside that sample.
+    pub(super) unsampled: BTreeMap<HostId, String>,
+}
+
+impl TunnelProbe {
+    fn failures(self) -> Result<Vec<PathResult>> {
+        let failure = |name: &String| PathResult {
+            path: NetworkPath::Guests,
+            target: name.clone(),
+            status: PathStatus::Failed,
+            detail: reasons::PROBES_LOST.to_owned(),
+        };
+        Ok(self.round.unreachable()?.iter().filter_map(|host| self.unsampled.get(host)).map(failure).collect())
+    }
+}
 
 /// One host's measurement of one network. It holds no lock while it runs.
 pub struct PathProbe {
@@ -27,12 +48,15 @@ pub struct PathProbe {
     /// The paths that have no target.
     pub(super) untested: Vec<PathResult>,
     pub(super) bridge: Option<BridgeProbe>,
+    pub(super) tunnels: Option<TunnelProbe>,
     pub(super) hints: Hints,
 }
 
 impl PathProbe {
     /// Blocks for several seconds if a probe gets no response.
     pub fn run(mut self) -> Result<Vec<PathResult>> {
+        // These come first, so that no other probe waits for a WireGuard handshake.
+        let tunnel_failures = self.tunnels.take().map_or(Ok(Vec::new()), TunnelProbe::failures)?;
         self.send(TIMEOUT, |_, _| true)?;
         self.send_controls()?;
         self.send(RETRY_TIMEOUT, |path, trial| {
@@ -41,7 +65,7 @@ impl PathProbe {
         let (mut outbound, mut results): (Vec<_>, Vec<_>) =
             self.paths.iter().map(|path| path.result(self.mtu)).partition(|it| it.path == NetworkPath::Outbound);
         outbound.sort_by_key(|it| (it.status == PathStatus::Untested, it.detail == reasons::PROBES_WITHOUT_CONTROL));
-        results.extend(outbound.into_iter().take(1).chain(self.untested));
+        results.extend(outbound.into_iter().take(1).chain(self.untested).chain(tunnel_failures));
         if let Some(bridge) = &self.bridge {
             results.push(bridge.run(&self.guest, RETRY_TIMEOUT)?);
         }

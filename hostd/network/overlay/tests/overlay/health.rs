@@ -315,3 +315,19 @@ fn a_new_address_of_another_host_is_denied_when_that_host_reports_it() {
     site.update();
     assert_eq!(connects(), [false; 2]);
 }
+
+#[test]
+fn a_check_finds_a_blocked_tunnel_to_a_host_that_the_synthetic_guest_does_not_probe() {
+    let mut site = Site::of(11);
+    let ids: BTreeSet<_> = site.hosts.iter().map(|host| host.id).collect();
+    // The first host probes the guests of the next eight, and only the tunnels of the last two.
+    site.hosts[..9].iter_mut().for_each(|host| host.with(|it| it.prepare_check("lan", ids.clone())).unwrap());
+    site.hosts[10]
+        .machine
+        .sh("nft 'add table ip admin; add chain ip admin input { type filter hook input priority 0; }
+              add rule ip admin input ip saddr 10.0.0.1 udp dport 7445 drop'");
+    let results = site.hosts[0].with(|overlay| overlay.path_probe("lan", ProbeScope::Check).unwrap().run().unwrap());
+    let failed = results.iter().filter(|it| (it.path, it.status) == (NetworkPath::Guests, PathStatus::Failed));
+    let blocked = site.state().hosts.get(&site.hosts[10].id).unwrap().name.clone();
+    assert_eq!(failed.map(|it| it.target.clone()).collect::<Vec<_>>(), [blocked], "{results:?}");
+}

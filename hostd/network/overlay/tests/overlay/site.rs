@@ -72,17 +72,21 @@ fn netd() -> PathBuf {
 
 impl Site {
     pub fn new() -> Site {
+        Site::of(3)
+    }
+
+    pub fn of(count: usize) -> Site {
         // The pins of namespaces must not outlive a test that is killed.
         unshare(CloneFlags::CLONE_NEWNS).expect("these tests need root");
         mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
         let directory = tempfile::tempdir().unwrap();
         fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
-        let (cluster, router) = (Cluster::of(3), Machine::new());
+        let (cluster, router) = (Cluster::of(count as u16), Machine::new());
         router.sh(&format!(
             "ip link add lan type bridge; ip address add 10.0.0.254/24 dev lan; ip link set lan up
              ip address add {INTERNET}/32 dev lo"
         ));
-        let hosts = (1..=3).map(|number| {
+        let hosts = (1..=count).map(|number| {
             let (id, machine) = (cluster.host(number - 1), Machine::new());
             router.sh(&format!(
                 "ip link add port{number} type veth peer eth0 netns {}; ip link set port{number} master lan up",
@@ -131,7 +135,7 @@ impl Site {
     }
 
     pub fn update(&mut self) {
-        self.update_hosts(&[0, 1, 2]);
+        self.update_hosts(&Vec::from_iter(0..self.hosts.len()));
     }
 
     #[track_caller]
