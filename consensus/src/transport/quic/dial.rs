@@ -1,8 +1,8 @@
-//! Outgoing connections to peers: opened on first use, reused, and replaced when closed.
+//! Outgoing connections to peers: opened on first use, reused, replaced when closed, and released when unused.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +18,9 @@ use super::{Channel, Peer, PeerStream, QuicSink, QuicSource, TransportError, URG
 use crate::pki;
 
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(600);
+/// A connection is released after a whole interval without a request. Otherwise each migration and each request to all
+/// hosts would add keep-alives for good, until every host exchanges them with every other.
+const USAGE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The period in which a peer has rejected each connection because this host was removed. It logs a warning each time.
 #[derive(Clone, Copy)]
@@ -112,6 +115,9 @@ impl Link {
                 let task = tokio::spawn(async move {
                     let dialled = caller.dial(&to).await;
                     link.end_dialling(&to.address, dialled.as_ref().ok());
+                    if let Ok(connection) = &dialled {
+                        tokio::spawn(release_when_unused(Arc::downgrade(&link), connection.stable_id()));
+                    }
                     dialled
                 });
                 let dialling =
@@ -137,6 +143,30 @@ impl Link {
             LinkState::Up(_, connection) if connection.close_reason().is_none() => Some(connection.rtt()),
             _ => None,
         }
+    }
+
+    /// Releases the connection if it has sent no stream data since the check that set `sent_frames`. quinn closes it
+    /// only when its last stream has ended. Returns whether the link still holds it open.
+    fn keep_if_used(&self, connection_id: usize, sent_frames: &mut Option<u64>) -> bool {
+        let mut state = self.state();
+        let LinkState::Up(_, connection) = &*state else { return false };
+        // A closed connection stays in the link, because its reason may be a rejection.
+        if connection.stable_id() != connection_id || connection.close_reason().is_some() {
+            return false;
+        }
+        let frames = connection.stats().frame_tx.stream;
+        let is_used = sent_frames.replace(frames) != Some(frames);
+        if !is_used {
+            *state = LinkState::Down;
+        }
+        is_used
+    }
+}
+
+async fn release_when_unused(link: Weak<Link>, connection_id: usize) {
+    let mut sent_frames = None;
+    while link.upgrade().is_some_and(|link| link.keep_if_used(connection_id, &mut sent_frames)) {
+        tokio::time::sleep(USAGE_CHECK_INTERVAL).await;
     }
 }
 
@@ -239,7 +269,64 @@ impl Caller {
 
 #[cfg(test)]
 mod tests {
+    use super::super::QuicTransport;
+    use super::super::keys::TransportKeys;
     use super::*;
+    use crate::pki::{ClusterCa, HostKey, Identity};
+    use crate::platform::RealEntropy;
+    use crate::transport::{Handler, RequestRejection, Transport};
+
+    const TIMEOUT: Duration = Duration::from_secs(20);
+
+    struct Echo;
+
+    impl Handler for Echo {
+        fn admits(&self, _: HostId) -> bool {
+            true
+        }
+
+        fn call(&self, _: HostId, _: Channel, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
+            async { Ok(body) }.boxed()
+        }
+
+        fn stream(&self, _: HostId, _: Channel, mut stream: PeerStream) -> BoxFuture<'static, ()> {
+            async move {
+                while let Ok(Some(record)) = stream.source.next().await {
+                    stream.sink.send(record).await.unwrap();
+                }
+            }
+            .boxed()
+        }
+    }
+
+    #[tokio::test]
+    async fn an_unused_connection_closes_after_its_last_stream_and_the_next_request_reconnects() {
+        let now_ms = 1_763_000_000_000;
+        let ca = ClusterCa::create(SiteId(uuid::Uuid::from_u128(7)), now_ms).unwrap();
+        let [client, server] = [HostId(1), HostId(2)].map(|host| {
+            let key = HostKey::generate().unwrap();
+            let issued = ca.sign_request(&key.signing_request().unwrap(), host, &[], now_ms).unwrap();
+            let identity = Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem()).unwrap();
+            QuicTransport::listen(identity, ([127, 0, 0, 1], 0).into(), &TransportKeys::generate(&RealEntropy)).unwrap()
+        });
+        server.serve(Arc::new(Echo));
+        let to = Peer { host: HostId(2), address: server.local_address().unwrap().to_string() };
+        let ping = || client.call(to.clone(), Channel::Ping, Bytes::new(), TIMEOUT);
+        let mut stream = client.open(to.clone(), Channel::Appends, TIMEOUT).await.unwrap();
+        let (link, mut sent_frames) = (client.peers.link(to.host), None);
+        let id = client.peers.connection(&to).await.unwrap().stable_id();
+        for _ in 0..3 {
+            ping().await.unwrap();
+            assert!(link.keep_if_used(id, &mut sent_frames));
+        }
+        assert!(!link.keep_if_used(id, &mut sent_frames));
+
+        stream.sink.send(Bytes::from_static(b"record")).await.unwrap();
+        assert_eq!(stream.source.next().await.unwrap().unwrap(), "record");
+        drop(stream);
+        tokio::time::timeout(TIMEOUT, server.endpoint.wait_idle()).await.expect("the connection is still open");
+        ping().await.unwrap();
+    }
 
     #[test]
     fn the_redial_delay_grows_with_the_rejections_up_to_a_limit() {
