@@ -9,15 +9,16 @@
 //! ```
 //!
 //! TLS detects corruption, loss and reordering, so a record has no checksum or sequence number. The checksum of
-//! compressed pages protects the guest from a bug in the codec.
+//! compressed pages protects the guest from a bug in the codec. libzstd compresses, but only safe Rust decodes a peer's
+//! frames (ADR 47).
 
 use std::io::{BufRead, Write};
 
 use ruzstd::decoding::FrameDecoder;
-use ruzstd::encoding::{CompressionLevel, compress};
 use vm_memory::{GuestAddress, GuestMemoryBackend};
 use vmm_control::channel::Compression;
 use xxhash_rust::xxh64::xxh64;
+use zstd::zstd_safe::CCtx;
 
 use super::Failure;
 use crate::memory::GuestMemory;
@@ -28,6 +29,8 @@ use crate::saved::memory::{put_pages, put_zeros};
 pub(super) const MAX_RECORD_PAGES: u64 = 64;
 /// Bounds the memory that a zstd frame can make the decoder allocate.
 const MAX_WINDOW_BYTES: u64 = 1 << 20;
+/// The negative levels store literals as they are, which the decoder needs to outrun a 1 Gbit/s link.
+const ZSTD_LEVEL: i32 = -1;
 const HEAD_BYTES: usize = 16;
 const ZSTD_HEAD_BYTES: usize = 12;
 
@@ -39,22 +42,23 @@ const END: u32 = 4;
 /// Writes records. Each method returns the number of bytes that it wrote.
 pub(super) struct RecordWriter<W> {
     out: W,
-    compression: Compression,
+    compressor: Option<CCtx<'static>>,
     compressed: Vec<u8>,
 }
 
 impl<W: Write> RecordWriter<W> {
     pub fn new(out: W, compression: Compression) -> Self {
-        Self { out, compression, compressed: Vec::new() }
+        Self { out, compressor: (compression == Compression::Zstd).then(CCtx::create), compressed: Vec::new() }
     }
 
     /// Writes at most [`MAX_RECORD_PAGES`] whole pages.
     pub fn pages(&mut self, address: u64, data: &[u8]) -> Result<u64, Failure> {
         let pages = data.len() as u64 / PAGE_BYTES;
-        if self.compression == Compression::Zstd {
+        if let Some(compressor) = &mut self.compressor {
             self.compressed.clear();
-            compress(data, &mut self.compressed, CompressionLevel::Fastest);
-            if self.compressed.len() + ZSTD_HEAD_BYTES < data.len() {
+            self.compressed.reserve(zstd::zstd_safe::compress_bound(data.len()));
+            let frame_bytes = compressor.compress(&mut self.compressed, data, ZSTD_LEVEL);
+            if frame_bytes.is_ok_and(|bytes| bytes + ZSTD_HEAD_BYTES < data.len()) {
                 let (length, checksum) = ((self.compressed.len() as u32).to_le_bytes(), xxh64(data, 0).to_le_bytes());
                 return write(&mut self.out, &[&head(ZSTD, pages, address), &length, &checksum, &self.compressed]);
             }

@@ -198,3 +198,37 @@ fn invalid_records_are_rejected() {
         assert!(matches!(read(&damaged), Err(Failure::Compressed { address: 0 })), "byte {offset}");
     }
 }
+
+/// The encoder and the decoder are different libraries, and hosts of release 0.3 have the same decoder.
+#[test]
+fn pages_of_any_length_and_redundancy_survive_compression() {
+    use rand::{Rng, SeedableRng};
+    let (target, mut random) = (memory(), rand::rngs::StdRng::seed_from_u64(74));
+    let mut stream = Vec::new();
+    let mut writer = RecordWriter::new(&mut stream, Compression::Zstd);
+    let mut written = Vec::new();
+    for (pages, redundancy) in [1, 2, 31, 32, 33, 64].into_iter().flat_map(|it| [0.0, 0.5, 0.95, 1.0].map(|r| (it, r)))
+    {
+        let mut data = vec![random.random::<u8>()];
+        while data.len() < pages * 4096 {
+            let (start, length) = (random.random_range(0..data.len()), random.random_range(1..300));
+            match random.random_bool(redundancy) {
+                true => data.extend_from_within(start..data.len().min(start + length)),
+                false => data.extend((0..length).map(|_| random.random::<u8>())),
+            }
+        }
+        data.truncate(pages * 4096);
+        let bytes = writer.pages(0, &data).unwrap() as usize;
+        assert!(bytes <= data.len() + 16, "{pages} pages grew to {bytes} bytes");
+        assert!(redundancy < 0.9 || bytes < data.len() / 2, "{pages} pages shrank only to {bytes} bytes");
+        writer.end().unwrap();
+        written.push(data);
+    }
+    let mut input = &stream[..];
+    for data in written {
+        read_all(&mut input, &target, |_| ()).unwrap();
+        let mut received = vec![0; data.len()];
+        target.read_slice(&mut received, GuestAddress(0)).unwrap();
+        assert!(received == data, "{} bytes differ", data.len());
+    }
+}
