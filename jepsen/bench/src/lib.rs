@@ -7,6 +7,7 @@
 //!   [`replay`]: a single host with a long log.
 //! - [`growth`]: a site at its maximum size. [`newcomer`]: a fourth host on a slow link. [`carry`]: migration
 //!   throughput. [`network`]: traffic shaping.
+//! - `scale`: up to 500 real hosts in network namespaces, idle and with power losses.
 //! - [`history`]: the data warehouse of a large site.
 //! - [`place`]: the scheduler on a full site. [`followers`]: hundreds of hosts in one process. [`synthetic`]: synthetic
 //!   commands.
@@ -29,6 +30,7 @@ pub mod process;
 pub mod quorate;
 pub mod readers;
 pub mod replay;
+mod scale;
 pub mod site;
 pub mod syncs;
 pub mod synthetic;
@@ -77,6 +79,8 @@ enum Bench {
     Growth(growth::GrowthArgs),
     /// Commit latency with hundreds of hosts that pull the log
     Followers(followers::FollowersArgs),
+    /// CPU, memory and packets of each host as a site grows, and power losses (needs root for namespaces)
+    Site(scale::SiteArgs),
     /// Data warehouse of a large site: insert rate, size and report times
     History(history::HistoryArgs),
     /// A host joining over a slow link, and the effect on commits (needs root for a network namespace)
@@ -96,6 +100,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<bool> {
         Bench::Newcomer(newcomer) => newcomer.narrow_network()?,
         Bench::Failover(failover) => failover.delay_network()?,
         Bench::Carry(carry) => carry.delay_network()?,
+        Bench::Site(site) => site.isolate(&args.dir)?,
         _ => {}
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
@@ -114,6 +119,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<bool> {
             Bench::Followers(followers) => followers::run(followers, &args.dir).await,
             Bench::Newcomer(newcomer) => newcomer::run(newcomer, &args.dir).await,
             Bench::Failover(failover) => failover::run(failover, &args.dir, args.peer).await,
+            Bench::Site(site) => scale::run(site).await,
             Bench::Place(place) => place::run(place),
             Bench::Carry(carry) => carry::run(carry).await,
         }

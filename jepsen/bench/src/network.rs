@@ -27,13 +27,13 @@ pub fn delay(delay_ms: u32) -> anyhow::Result<()> {
     run_command(&format!("tc qdisc add dev lo root netem delay {delay_ms}ms limit 100000"))
 }
 
-fn enter_namespace() -> anyhow::Result<()> {
+pub(crate) fn enter_namespace() -> anyhow::Result<()> {
     nix::sched::unshare(CloneFlags::CLONE_NEWNET).context("cannot create a network namespace (requires root)")?;
     // Use the Ethernet MTU instead of loopback's 64 KiB.
     run_command("ip link set lo mtu 1500 up")
 }
 
-fn run_command(step: &str) -> anyhow::Result<()> {
+pub(crate) fn run_command(step: &str) -> anyhow::Result<()> {
     let mut args = step.split(' ');
     let program = args.next().unwrap_or_default();
     let done = Command::new(program).args(args).output().with_context(|| format!("{step}: is iproute2 installed?"))?;

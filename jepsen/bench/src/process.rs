@@ -39,6 +39,11 @@ pub fn peak_mib(process: u32) -> Option<f64> {
     memory_mib(process, "VmHWM:")
 }
 
+/// Resident memory of a process without mapped files, which the hosts of one machine share.
+pub(crate) fn anonymous_mib(process: u32) -> Option<f64> {
+    memory_mib(process, "RssAnon:")
+}
+
 fn memory_mib(process: u32, field: &str) -> Option<f64> {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(field))?;

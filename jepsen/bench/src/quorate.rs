@@ -29,7 +29,7 @@ use super::site::{MEMBERS, SUBJECTS, WATCH_AHEAD};
 pub const NEWCOMER: usize = MEMBERS;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const TESTSITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/tests/testsite.py");
+pub(crate) const TESTSITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/tests/testsite.py");
 const DAY_MS: u64 = 24 * 3_600_000;
 
 pub struct Quorate {
@@ -55,7 +55,7 @@ fn run_dir(dir: &Path, member: usize) -> PathBuf {
     dir.join(format!("run{}", member + 1))
 }
 
-fn testsite(subcommand: &str, home: &Path, arguments: &[String]) -> anyhow::Result<Command> {
+pub(crate) fn testsite(subcommand: &str, home: &Path, arguments: &[String]) -> anyhow::Result<Command> {
     let mut programs = std::env::current_exe().context("find this program")?;
     programs.pop();
     let mut command = Command::new(TESTSITE);
@@ -65,8 +65,8 @@ fn testsite(subcommand: &str, home: &Path, arguments: &[String]) -> anyhow::Resu
     Ok(command)
 }
 
-fn run(mut command: Command) -> anyhow::Result<()> {
-    let output = command.output().with_context(|| format!("run {TESTSITE}"))?;
+pub(crate) fn run(mut command: Command) -> anyhow::Result<()> {
+    let output = command.output().with_context(|| format!("run {}", command.get_program().display()))?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
