@@ -5,6 +5,7 @@
 //! - [`campaign`]: runs many seeds, starting with the corpus. [`mutants`]: deliberate bugs, each of which must be
 //!   caught.
 //! - [`failover`]: the product's prediction for each VM, compared with a simulated host failure.
+//! - [`scale`]: the leader's messages and CPU time in a simulated site of up to 500 hosts.
 //! - [`bench`]: benchmarks of real processes on real disks, compared with etcd.
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
@@ -13,6 +14,7 @@ pub mod campaign;
 pub mod failover;
 pub mod model;
 pub mod mutants;
+pub mod scale;
 pub mod sim;
 
 pub use jepsen_bench as bench;

@@ -8,6 +8,7 @@ use jepsen::campaign::{self, SimArgs};
 use jepsen::failover::{self, FailoverArgs};
 use jepsen::model::{self, ModelArgs};
 use jepsen::mutants::{self, MutantsArgs};
+use jepsen::scale::{self, ScaleArgs};
 
 /// Simulation, model checking and benchmarks of Quorate's core.
 #[derive(Parser)]
@@ -27,6 +28,8 @@ enum Command {
     Mutants(MutantsArgs),
     /// Model-checks the permit and fencing rules, with and without each rule
     Model(ModelArgs),
+    /// Counts the leader's messages, bytes and commits in simulated sites of up to 500 hosts
+    Scale(ScaleArgs),
     /// Benchmarks three hosts with fsync enabled, optionally against etcd on the same machine
     Bench(BenchArgs),
 }
@@ -42,6 +45,7 @@ fn main() -> ExitCode {
         Command::Failover(args) => Ok(failover::run(&args)),
         Command::Mutants(args) => mutants::run(&args),
         Command::Model(args) => model::run(&args),
+        Command::Scale(args) => scale::run(&args).map(|()| true),
         Command::Bench(args) => bench::run(&args),
     };
     match passed {

@@ -2,6 +2,8 @@
 //! directions, lose messages and add delay. Like QUIC streams, streams keep their order and survive a short cut;
 //! requests do not.
 
+pub(crate) mod traffic;
+
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering as Atomic};

@@ -5,6 +5,7 @@ mod bootstrap;
 mod failover;
 mod host_devices;
 mod inject;
+mod scale;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
