@@ -80,9 +80,9 @@ pub(crate) fn serve_api_address(
     tls: Arc<rustls::ServerConfig>,
     router: axum::Router,
 ) -> impl Future<Output = ()> + use<> {
-    let (member, lease) = (host.member.clone(), config.timers.lease());
+    let (member, lease) = (host.member.clone(), statemachine::network::ApiAddress::LIFETIME);
     let (site, cancel) = (member.site(), member.cancel().clone());
-    hostd_agent::network::hold_api_address(member, host.lease.grant(), lease, move |address| {
+    hostd_agent::network::hold_api_address(member, host.lease.address_grant(), lease, move |address| {
         let stop = cancel.child_token();
         if !covers(config.listen(), address) {
             let listener = bind_early(address).map_err(|error| format!("cannot listen on {address}: {error}"))?;

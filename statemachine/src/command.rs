@@ -675,6 +675,17 @@ pub enum Command {
         capabilities: Vec<crate::state::HostCapability>,
     },
     VmImport(Box<VmImportCommand>),
+    FailoverProfileSet {
+        profile: crate::state::FailoverProfile,
+    },
+    /// No guest of this boot has a longer lease than the failover profile that was set at `setting` allows. With
+    /// `watchdog_timeout_ms`, the watchdog enforces that profile too.
+    ReportFailoverTerms {
+        host: HostId,
+        boot: BootId,
+        setting: Seq,
+        watchdog_timeout_ms: Option<u32>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -660,6 +660,11 @@ events! {
     452 VmImportRemoved level 13 { vm: VmId, name: String, phase: crate::state::VmImportPhase }
     /// A host runs a step of `quorate import` for the actor, as the user `source_user` of the source.
     453 SiteImportRunRequested level 13 { source: String, source_user: String, step: String }
+    /// Also ends the confirmations of all hosts.
+    460 FailoverProfileChanged level 13 { profile: crate::state::FailoverProfile }
+    /// The host's guests have the lease of the site's failover profile. With `watchdog_timeout_ms`, its watchdog
+    /// enforces that profile too.
+    461 HostFailoverConfirmed level 13 { host: HostId, watchdog_timeout_ms: Option<u32> }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -714,6 +719,7 @@ impl Event {
             Event::EventsTrimmed(_)
             | Event::FeatureLevelActivated(_)
             | Event::VoterCountChanged(_)
+            | Event::FailoverProfileChanged(_)
             | Event::FencingSwitched(_) => Vec::new(),
             Event::SiteRecovered(e) => vec![host(&e.host)],
             Event::HostFailureDomainChanged(e) => vec![host(&e.host)],
@@ -798,6 +804,7 @@ impl Event {
             Event::FenceDeviceChecked(e) => vec![host(&e.host)],
             Event::FenceDeviceHealthChanged(e) => vec![host(&e.host)],
             Event::HostServiceChanged(e) => vec![host(&e.host)],
+            Event::HostFailoverConfirmed(e) => vec![host(&e.host)],
             Event::HostWatchdogChanged(e) => vec![host(&e.host)],
             Event::FenceDevicesChanged(e) => vec![host(&e.host)],
             Event::HostPowerOrdered(e) => vec![host(&e.host), host(&e.by)],

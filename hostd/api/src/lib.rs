@@ -45,6 +45,7 @@ pub mod display;
 pub mod event;
 mod event_schema;
 pub mod external_event;
+pub mod failover;
 pub mod find;
 pub mod guest;
 pub mod health;

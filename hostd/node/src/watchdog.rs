@@ -3,6 +3,7 @@
 //! with that status, no guest starts or resumes.
 
 pub mod suspension;
+pub mod terms;
 
 use std::path::PathBuf;
 use std::time::Duration;

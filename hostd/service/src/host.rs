@@ -156,6 +156,8 @@ impl Host {
         driver.spawn(upgrades.task(cluster.clone(), lease.grant()));
         let suspension = ::watchdog::suspension::Suspension::new(&config.run_dir);
         driver.spawn(watchdog::suspension::task(cluster.clone(), lease.grant(), suspension));
+        let terms_files = ::watchdog::terms::TermsFiles::new(&config.run_dir);
+        driver.spawn(watchdog::terms::task(cluster.clone(), lease.terms(), terms_files, boot));
         networks.tasks(cluster.clone(), lease.grant(), boot).into_iter().for_each(|task| driver.spawn(task));
         driver.spawn(HostNetwork::new(config, member.clone(), networks.clone()).task());
         driver.spawn(lldp.clone().task());

@@ -340,6 +340,7 @@ fn set_usage(metrics: &Metrics, sample: &Sample) {
 }
 
 fn set_hosts(metrics: &Metrics, own: HostId, state: &State) {
+    metrics.fence_lease_wait_seconds.set(statemachine::fencing::profile::lease_wait(state, own).as_secs_f64());
     metrics.fence_watchdog_suspended.set(i64::from(state.suspended_watchdogs.contains(&own)));
     for gauge in [&metrics.hosts, &metrics.host_count] {
         set_all(gauge, state.hosts.values().map(|host| host_status(host).to_string()));

@@ -38,6 +38,7 @@ pub struct Device {
     file: File,
     path: PathBuf,
     resets: bool,
+    is_timeout_changed: bool,
 }
 
 impl Device {
@@ -75,7 +76,7 @@ impl Device {
         let failed = |source| DeviceError::Open { path: path.to_owned(), source };
         let file = OpenOptions::new().write(true).open(path).map_err(failed)?;
         // Opening armed the device. From here on, an error drops and disarms it.
-        let device = Device { file, path: path.to_owned(), resets: false };
+        let device = Device { file, path: path.to_owned(), resets: false, is_timeout_changed: false };
         driver::configure(&device.file, path)?;
         Ok(device)
     }
@@ -83,7 +84,7 @@ impl Device {
     /// A regular file in place of the device.
     #[cfg(test)]
     pub(crate) fn mock(path: &Path) -> Device {
-        Device { file: File::create(path).unwrap(), path: path.to_owned(), resets: false }
+        Device { file: File::create(path).unwrap(), path: path.to_owned(), resets: false, is_timeout_changed: false }
     }
 
     pub fn path(&self) -> &Path {
@@ -92,6 +93,15 @@ impl Device {
 
     pub fn feed(&mut self) -> io::Result<()> {
         self.file.write_all(b"\n")
+    }
+
+    /// Returns the longest time from a ping to the reset, which is more than `wanted` on some devices. This may ping.
+    pub(crate) fn change_timeout(&mut self, wanted: Duration) -> io::Result<Duration> {
+        if wanted == TIMEOUT && !self.is_timeout_changed {
+            return Ok(TIMEOUT);
+        }
+        self.is_timeout_changed = true;
+        Ok(driver::change_timeout(&self.file, wanted)?)
     }
 
     /// Sets whether the device stays armed when this process exits.

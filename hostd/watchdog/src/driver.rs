@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
+use std::time::Duration;
 
 use nix::errno::Errno;
 
@@ -13,6 +14,9 @@ use crate::device::{DeviceError, TIMEOUT, set_timeout};
 /// Intel's TCO timer resets the host at its second expiry. `iTCO_wdt` allows for that only on version 1 of the
 /// hardware, so on later versions the reset can take twice the timeout.
 const INTEL_TCO: &str = "iTCO_wdt";
+
+/// Leaves room for one late ping.
+const MIN_TIMEOUT_SECONDS: i32 = 3;
 
 /// `struct watchdog_info` of `linux/watchdog.h`.
 #[repr(C)]
@@ -76,12 +80,29 @@ pub(crate) fn configure(driver: &impl Driver, path: &Path) -> Result<(), DeviceE
              another device under [watchdog] in hostd.toml"
         )))
     })?;
-    let expiries = if identity == INTEL_TCO { 2 } else { 1 };
-    let timeout = TIMEOUT.as_secs() as i32 / expiries;
+    let timeout = (TIMEOUT.as_secs() / expiries(&identity)) as i32;
     match driver.set_timeout(timeout).map_err(|errno| failed(errno.into()))? {
         got if got == timeout => Ok(()),
         got => Err(DeviceError::Timeout { path: path.to_owned(), got }),
     }
+}
+
+/// How often the hardware counts down before it resets the host.
+fn expiries(identity: &str) -> u64 {
+    if identity == INTEL_TCO { 2 } else { 1 }
+}
+
+/// Changes the timeout of a configured device, which also pings it. Returns the longest time from a ping to the reset:
+/// `wanted`, or more if the device cannot do that.
+pub(crate) fn change_timeout(driver: &impl Driver, wanted: Duration) -> nix::Result<Duration> {
+    let expiries = expiries(&driver.identity()?);
+    let longest = (TIMEOUT.as_secs() / expiries) as i32;
+    let seconds = (wanted.as_secs().div_ceil(expiries) as i32).clamp(MIN_TIMEOUT_SECONDS, longest);
+    let got = match driver.set_timeout(seconds) {
+        Ok(got) if (seconds..=longest).contains(&got) => got,
+        _ => driver.set_timeout(longest)?,
+    };
+    Ok(Duration::from_secs(u64::from(got.unsigned_abs()) * expiries))
 }
 
 /// `hpwdt` has a pretimeout of 9 s by default, and its NMI handler panics. With a timeout of 10 s that NMI is due 0.98 s

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use vmm_control::protocol::MAX_LINE_BYTES;
 use vmm_control::{MAX_LEASE_NS, QUIESCE_TIMEOUT_NS, ReleaseClass};
 
 use crate::dma::{DeviceHolder, PciDevice};
+use crate::terms::WatchdogTerms;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STATUS: &str = r#"{"id":1,"method":"status"}"#;
@@ -36,8 +38,8 @@ struct LeaseState {
 }
 
 impl LeaseState {
-    fn is_overdue(self, now_ns: u64) -> bool {
-        !self.is_quiesced && now_ns >= self.deadline_ns + QUIESCE_TIMEOUT_NS
+    fn is_overdue(self, now_ns: u64, drain_ns: u64) -> bool {
+        !self.is_quiesced && now_ns >= self.deadline_ns + drain_ns
     }
 }
 
@@ -76,6 +78,7 @@ struct Status {
 struct Guest {
     name: String,
     known: Mutex<LeaseState>,
+    drain_ns: Arc<AtomicU64>,
 }
 
 impl Guest {
@@ -96,11 +99,27 @@ pub struct Guests {
     /// `<run_dir>/vm`.
     directory: PathBuf,
     known: Arc<Mutex<BTreeMap<OsString, Arc<Guest>>>>,
+    /// The lease that is assumed for a new guest.
+    lease_ns: AtomicU64,
+    /// The time that a guest has to quiesce after its deadline.
+    drain_ns: Arc<AtomicU64>,
 }
 
 impl Guests {
     pub fn of(run_dir: &Path) -> Guests {
-        Guests { directory: run_dir.join("vm"), known: Arc::default() }
+        let (lease_ns, drain_ns) = (MAX_LEASE_NS.into(), Arc::new(QUIESCE_TIMEOUT_NS.into()));
+        Guests { directory: run_dir.join("vm"), known: Arc::default(), lease_ns, drain_ns }
+    }
+
+    /// `None` restores the default timers, which are also the longest.
+    pub(crate) fn set_terms(&self, terms: Option<&WatchdogTerms>) {
+        let at_most = |ms: Option<u32>, max_ns: u64| ms.map_or(max_ns, |ms| max_ns.min(u64::from(ms) * 1_000_000));
+        self.lease_ns.store(at_most(terms.map(|terms| terms.lease_ms), MAX_LEASE_NS), Ordering::Relaxed);
+        self.drain_ns.store(at_most(terms.map(|terms| terms.drain_ms), QUIESCE_TIMEOUT_NS), Ordering::Relaxed);
+    }
+
+    pub(crate) fn drain_ns(&self) -> u64 {
+        self.drain_ns.load(Ordering::Relaxed)
     }
 
     /// Starts tracking new guests. Must be called on a runtime.
@@ -118,8 +137,9 @@ impl Guests {
             }
             let config = Config::read(&path);
             let Some(config) = config.filter(|config| config.release == ReleaseClass::Lease) else { continue };
-            let initial = LeaseState { deadline_ns: now_ns() + MAX_LEASE_NS, is_quiesced: false };
-            let guest = Arc::new(Guest { name: config.name, known: Mutex::new(initial) });
+            let deadline_ns = now_ns() + self.lease_ns.load(Ordering::Relaxed);
+            let initial = Mutex::new(LeaseState { deadline_ns, is_quiesced: false });
+            let guest = Arc::new(Guest { name: config.name, known: initial, drain_ns: self.drain_ns.clone() });
             known.insert(name.clone(), guest.clone());
             let all = self.known.clone();
             tokio::spawn(async move {
@@ -147,9 +167,9 @@ impl Guests {
 
     /// The name of a guest that has overrun its lease: it should have quiesced by now and is not known to have.
     pub fn overdue_guest_name(&self) -> Option<String> {
-        let now_ns = now_ns();
+        let (now_ns, drain_ns) = (now_ns(), self.drain_ns());
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.values().find(|guest| guest.known().is_overdue(now_ns)).map(|guest| guest.name.clone())
+        known.values().find(|guest| guest.known().is_overdue(now_ns, drain_ns)).map(|guest| guest.name.clone())
     }
 
     #[doc(hidden)]
@@ -200,7 +220,9 @@ async fn poll_status(stream: UnixStream, guest: &Guest) -> Result<(), tokio_util
             _ = ticker.tick() => {
                 let known = guest.known();
                 // hostd extends a lease every second, but that matters only once the last known deadline has passed.
-                if known.is_quiesced || now_ns() >= known.deadline_ns {
+                // With a shorter drain the polling starts earlier, so that a busy VMM has as long to respond.
+                let lead_ns = QUIESCE_TIMEOUT_NS - guest.drain_ns.load(Ordering::Relaxed);
+                if known.is_quiesced || now_ns() + lead_ns >= known.deadline_ns {
                     lines.send(STATUS).await?;
                 }
             }
@@ -225,9 +247,9 @@ mod tests {
     #[test]
     fn a_guest_is_overdue_if_not_quiesced_five_seconds_after_its_lease() {
         let known = |is_quiesced| LeaseState { deadline_ns: 10_000_000_000, is_quiesced };
-        assert!(!known(false).is_overdue(14_999_999_999));
-        assert!(known(false).is_overdue(15_000_000_000));
-        assert!(!known(true).is_overdue(60_000_000_000));
+        assert!(!known(false).is_overdue(14_999_999_999, QUIESCE_TIMEOUT_NS));
+        assert!(known(false).is_overdue(15_000_000_000, QUIESCE_TIMEOUT_NS));
+        assert!(!known(true).is_overdue(60_000_000_000, QUIESCE_TIMEOUT_NS));
     }
 
     /// Creates the run directory of a fake VMM that sends the responses from the returned channel, and exits when
@@ -272,6 +294,17 @@ mod tests {
         std::fs::write(run_dir.path().join("vm/web/config.json"), r#"{"name":"web","release":"lease"}"#).unwrap();
         guests.discover();
         assert!(guests.any_may_run());
+    }
+
+    #[tokio::test]
+    async fn shorter_terms_apply_to_a_guest_that_never_responds() {
+        let run_dir = tempfile::tempdir().unwrap();
+        let _responses = guest(run_dir.path(), "db", "lease");
+        let guests = Guests::of(run_dir.path());
+        let terms = WatchdogTerms { boot: String::new(), setting: 1, lease_ms: 0, drain_ms: 0, timeout_ms: 5_000 };
+        guests.set_terms(Some(&terms));
+        guests.discover();
+        assert_eq!(guests.overdue_guest_name().as_deref(), Some("db"));
     }
 
     #[tokio::test]

@@ -17,6 +17,7 @@
 //! - [`guests`]: tracks the guests that have a lease, and detects overruns.
 //! - `nfs`: aborts hung NFS requests, which avoids most resets.
 //! - [`suspension`]: no reset while fencing is disarmed.
+//! - [`terms`]: the shorter timers of a failover profile.
 //! - [`watch`]: the main loop.
 //! - [`WatchdogStatus`]: the status for hostd, sent as a line of JSON on connect and on each change.
 //!
@@ -28,6 +29,7 @@ mod driver;
 pub mod guests;
 mod nfs;
 pub mod suspension;
+pub mod terms;
 pub mod watch;
 
 use std::path::{Path, PathBuf};

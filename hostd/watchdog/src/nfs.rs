@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 const NFS_PORT: u16 = 2049;
-/// For each step. The steps take milliseconds, and the device allows 10 s for all of them.
+/// For each step. The steps take milliseconds, and the device allows 5 to 10 s for all of them.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, PartialEq, Eq)]

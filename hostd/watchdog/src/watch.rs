@@ -15,6 +15,7 @@ use crate::device::{Device, TIMEOUT};
 use crate::guests::Guests;
 use crate::nfs::Aborter;
 use crate::suspension::Suspension;
+use crate::terms::TermsSwitch;
 use crate::{WatchdogStatus, socket};
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,6 +50,7 @@ impl LeaseMonitor {
         tokio::spawn(accept_loop(listener, arm_status, connected_tx));
 
         let mut nfs = Aborter::new(&self.run_dir);
+        let mut terms = TermsSwitch::new(&self.run_dir, &guests);
         let mut device: Option<Device> = None;
         let mut arm_at = Instant::now();
         let (mut has_client, mut status) = (false, Status::Healthy);
@@ -59,6 +61,7 @@ impl LeaseMonitor {
                 _ = ticker.tick() => {}
                 Ok(()) = connections.changed() => has_client = true,
             }
+            terms.read_request();
             guests.discover();
             if stop.is_cancelled() && !guests.any_may_run() {
                 tracing::info!("no guest with a lease is running; disarming the watchdog");
@@ -67,6 +70,9 @@ impl LeaseMonitor {
             if device.is_none() && (has_client || guests.any_may_run()) && Instant::now() >= arm_at {
                 arm_at = Instant::now() + ARM_RETRY_DELAY;
                 device = self.arm(&status_tx);
+                if let Some(device) = &mut device {
+                    terms.apply(false, &guests, |timeout| device.change_timeout(timeout));
+                }
             }
             let Some(device) = &mut device else { continue };
             let mut overdue = guests.overdue_guest_name();
@@ -77,6 +83,7 @@ impl LeaseMonitor {
                 overdue = overdue.or_else(|| guests.overdue_guest_name());
             }
             status = ping_or_expire(device, overdue, &suspension, status);
+            terms.apply(status == Status::Expiring, &guests, |timeout| device.change_timeout(timeout));
         }
     }
 
@@ -123,7 +130,7 @@ fn ping_or_expire(device: &mut Device, overdue: Option<String>, suspension: &Sus
         (Some(guest), _) => {
             tracing::error!(
                 guest,
-                "the guest's lease has expired; unless the guest quiesces within 10 s, the watchdog resets this host"
+                "the guest's lease has expired; unless the guest quiesces in time, the watchdog resets this host"
             );
         }
         (None, _) => {}

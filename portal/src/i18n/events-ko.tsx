@@ -87,6 +87,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   SiteRecovered: ({ host }) => <>{host} 호스트에서 사이트 복구</>,
   ClusterMigrationPolicyChanged: ({ cluster }) => `${cluster} 클러스터의 마이그레이션 정책 변경`,
   FencingSwitched: ({ text }) => (text("armed") === "true" ? "펜싱 활성화" : "펜싱 비활성화"),
+  FailoverProfileChanged: ({ text }) => `페일오버 프로필 변경: ${text("profile")}`,
   TokenCreated: ({ text, nameOf }) => `${named(nameOf("token"), "토큰")} 생성 (${text("purpose")})`,
   TokenRevoked: ({ nameOf }) => `${named(nameOf("token"), "토큰")} 폐기`,
   SignedIn: ({ text }) => `포털 로그인 (${text("purpose")})`,
@@ -168,6 +169,11 @@ export const eventsInKorean: Record<string, Sentence> = {
   FenceDeviceHealthChanged: ({ host, text }) => (
     <>
       {host} 호스트의 {text("device")} 펜스 장치 {text("is_failing") === "true" ? "점검 실패" : "복구됨"}
+    </>
+  ),
+  HostFailoverConfirmed: ({ host, text }) => (
+    <>
+      {host} 호스트의 페일오버 프로필 확인{Number(text("watchdog_timeout_ms")) > 0 ? "" : " (워치독 제외)"}
     </>
   ),
   HostWatchdogChanged: ({ host, text }) => (

@@ -742,6 +742,10 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "failed-on-host": "{host} 호스트에서: {why}",
   "failover-by-lease": "고가용성 가상 머신은 30초 안에 다른 호스트에서 시작합니다",
   "failover-by-power": "{devices} 장치가 전원을 끄고, 고가용성 가상 머신은 다른 호스트에서 시작합니다",
+  "failover-by-short-lease": "고가용성 가상 머신은 약 {seconds}초 뒤에 다른 호스트에서 시작합니다",
+  "failover-profile-unconfirmed": "{profile} 페일오버 프로필을 아직 확인하지 않았습니다. hostd가 실행 중이면 약 10초가 걸립니다",
+  "failover-profile-watchdog-outdated":
+    "quorate-watchdog이 {profile} 페일오버 프로필로 전환하지 않았습니다. 마지막 부팅 뒤에 업그레이드했다면 호스트를 재부팅하십시오",
   "failover-manual": "가상 머신을 다시 시작하려면 수동 펜싱이 필요합니다: {why}",
   "fence-agent-invalid": "fence_ipmilan 같은 펜스 에이전트 이름이어야 합니다",
   "fence-agent-misspelled": "{agent} 에이전트가 설치되어 있지 않습니다. {name}의 오타가 아니라면 모든 호스트에 설치하십시오",

@@ -11,6 +11,14 @@ export const siteInEnglish = {
   voterCounts: { 3: "3: tolerates one host failure", 5: "5: tolerates two host failures" },
   votersHelp: "A site with fewer than five hosts has at most three voters, and one with fewer than three hosts has one.",
 
+  failover: {
+    title: "Failover time",
+    set: "Set failover profile",
+    profile: "Failover profile",
+    profiles: { default: "Default: about 30 s", fast: "Fast: about 15 s" },
+    pending: (hosts: string) => `Not in effect yet on ${hosts}. The page of each host shows the reason.`,
+    cost: "With the fast profile, highly available VMs pause after 5 s without a leader or without hostd, instead of 12 s. Disk I/O that then hangs for 2 s can reset their host.",
+  },
   armed: "Armed",
   disarmed: "Disarmed",
   armedHelp: "Failed hosts are fenced, and their highly available VMs restart on other hosts.",

@@ -13,6 +13,14 @@ export const siteInKorean: typeof siteInEnglish = {
   voterCounts: { 3: "3: 호스트 1대의 장애 허용", 5: "5: 호스트 2대의 장애 허용" },
   votersHelp: "호스트가 5대 미만이면 투표 호스트는 최대 3대이고, 3대 미만이면 1대입니다.",
 
+  failover: {
+    title: "페일오버 시간",
+    set: "페일오버 프로필 설정",
+    profile: "페일오버 프로필",
+    profiles: { default: "기본: 약 30초", fast: "빠름: 약 15초" },
+    pending: (hosts: string) => `아직 적용되지 않은 호스트: ${hosts}. 이유는 각 호스트의 페이지에서 확인하십시오.`,
+    cost: "빠른 프로필에서는 리더나 hostd가 없을 때 고가용성 가상 머신이 12초가 아닌 5초 뒤에 일시 중지됩니다. 그 뒤 디스크 I/O가 2초 동안 끝나지 않으면 호스트가 리셋될 수 있습니다.",
+  },
   armed: "활성",
   disarmed: "비활성",
   armedHelp: "장애 호스트를 펜싱하고 고가용성 가상 머신을 다른 호스트에서 다시 시작합니다.",

@@ -6,6 +6,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { pointInTime } from "../point-in-time.ts";
 import { SiteCertificate } from "../site-settings/certificate.tsx";
 import { Diagnostics } from "../site-settings/diagnostics.tsx";
+import { Failover } from "../site-settings/failover.tsx";
 import { Fencing } from "../site-settings/fencing.tsx";
 import { Quorum } from "../site-settings/quorum.tsx";
 import { Upgrade } from "../site-settings/upgrade.tsx";
@@ -17,6 +18,7 @@ export function SiteSettingsPage() {
   const commands = [
     [texts.setVoters, "quorate site set --voters 5"],
     [texts.disarm, "quorate fencing disarm"],
+    [texts.failover.set, "quorate site set --failover-profile fast"],
     [texts.startUpgrade, "quorate site upgrade --wait"],
     [texts.webhooks.create, "quorate webhook set NAME URL"],
     [texts.compare, "quorate state digest"],
@@ -31,6 +33,7 @@ export function SiteSettingsPage() {
           <Fencing />{" "}
         </div>
         <div>
+          <Failover />
           <SiteCertificate />
           {pointInTime === null && <Diagnostics />}
         </div>

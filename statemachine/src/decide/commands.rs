@@ -93,6 +93,9 @@ command_table! {
     FencingSwitch { armed }: level 5, role Admin => fencing::switch(context, *armed);
     ReportWatchdog { host, disarmed_at, is_suspended }: level 12, role Host(*host)
         => fencing::report_watchdog(context, *host, *disarmed_at, *is_suspended);
+    FailoverProfileSet { profile }: level 13, role Admin => fencing::set_profile(context, *profile);
+    ReportFailoverTerms { host, boot, setting, watchdog_timeout_ms }: level 13, role Host(*host)
+        => fencing::confirm_terms(context, *host, *boot, *setting, *watchdog_timeout_ms);
     FenceDeviceSet { host, device }: level 5, role Admin => power::set_device(context, *host, device);
     FenceDeviceRemove { host, name }: level 5, role Admin => power::remove_device(context, *host, name);
     FenceDeviceCheck { host, device, power }: level 12, role Leader

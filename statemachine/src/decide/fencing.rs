@@ -4,13 +4,14 @@
 use super::recover::EVENTS_MAX;
 use super::{Context, Decided};
 use crate::event::{
-    Event, FencingSwitched, HostFenced, HostWatchdogChanged, ReleaseEvidence, SpmReleased, VmObservedExit,
+    Event, FailoverProfileChanged, FencingSwitched, HostFailoverConfirmed, HostFenced, HostWatchdogChanged,
+    ReleaseEvidence, SpmReleased, VmObservedExit,
 };
 use crate::fencing;
-use crate::ids::{HostId, Seq};
+use crate::ids::{BootId, HostId, Seq};
 use crate::reasons;
 use crate::rejection::Rejection;
-use crate::state::{ExitReason, Liveness, Permit};
+use crate::state::{ExitReason, FailoverConfirmation, FailoverProfile, Liveness, Permit};
 
 /// The most events that the exit of one guest produces.
 const EVENTS_PER_GUEST: usize = 5;
@@ -75,6 +76,32 @@ pub(super) fn report_watchdog(
         (false, None) => Ok(Decided::nothing()),
         (false, Some(recorded)) if recorded != disarmed_at => Err(Rejection::StaleReport),
         _ => Ok(Decided::one(HostWatchdogChanged { host, is_suspended })),
+    }
+}
+
+pub(super) fn set_profile(context: &Context<'_>, profile: FailoverProfile) -> Result<Decided, Rejection> {
+    match fencing::profile::of_site(context.state) == profile {
+        true => Ok(Decided::nothing()),
+        false => Ok(Decided::one(FailoverProfileChanged { profile })),
+    }
+}
+
+/// A report names its boot and its setting, because the host may have had a longer lease or a slower watchdog since a
+/// delayed one was sent (docs/design/hazards.md, *changed terms*).
+pub(super) fn confirm_terms(
+    context: &Context<'_>,
+    host: HostId,
+    boot: BootId,
+    setting: Seq,
+    watchdog_timeout_ms: Option<u32>,
+) -> Result<Decided, Rejection> {
+    let is_current = fencing::profile::setting(context.state).is_some_and(|current| current.since == setting);
+    if context.host(host)?.facts.boot != boot || !is_current {
+        return Err(Rejection::StaleReport);
+    }
+    match context.state.failover_confirmations.get(&host) == Some(&FailoverConfirmation { watchdog_timeout_ms }) {
+        true => Ok(Decided::nothing()),
+        false => Ok(Decided::one(HostFailoverConfirmed { host, watchdog_timeout_ms })),
     }
 }
 

@@ -33,7 +33,7 @@ use crate::state::{
 ///   entries and audit records; run once; unattend files; SMBIOS data, boot order and disk serials; versions 5 to 7
 ///   of the CPU models; networks; guaranteed memory and memory policies; CPU pinning and NUMA nodes.
 /// - 13: cloud-init settings and unattend files for one run; host devices; host capabilities; options of hosts'
-///   interfaces.
+///   interfaces; failover profiles.
 ///
 /// A tagged field of a VM, a disk or a NIC with a higher level raises it.
 pub const FEATURE_LEVEL: u32 =

@@ -76,6 +76,8 @@ pub(super) fn rebooted(state: &mut State, e: &event::HostRebooted) {
     state.shutdowns.remove(&e.host);
     state.stopped_services.remove(&e.host);
     state.busy_hosts.remove(&e.host);
+    // The watchdog of the new boot starts with the default terms.
+    state.failover_confirmations.remove(&e.host);
     forget_loss(state, e.host);
     state.hosts.update(&e.host, |host| {
         if host.previous_boots.len() >= Host::PREVIOUS_BOOTS_MAX {

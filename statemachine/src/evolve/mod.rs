@@ -48,6 +48,8 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::SiteRecovered(e) => site::recovered(state, e, at),
         Event::FencingSwitched(e) => site::fencing_switched(state, e, at),
         Event::HostWatchdogChanged(e) => site::watchdog_changed(state, e),
+        Event::FailoverProfileChanged(e) => site::failover_profile_changed(state, e, at),
+        Event::HostFailoverConfirmed(e) => site::failover_confirmed(state, e),
         Event::EventsTrimmed(e) => site::update(state, |site| site.trimmed_upto = e.upto),
         Event::DataCenterCreated(e) => site::data_center_created(state, e),
         Event::ClusterCreated(e) => site::cluster_created(state, e),

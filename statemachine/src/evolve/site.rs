@@ -4,8 +4,8 @@ use super::At;
 use crate::event::{self, SignedIn, TokenCreated};
 use crate::ids::{HostId, Seq, TokenId};
 use crate::state::{
-    Cluster, ClusterOptions, DataCenter, EntryOwner, HostUpgrade, Liveness, Session, Site, State, Token, TokenStatus,
-    UpgradeStep,
+    Cluster, ClusterOptions, DataCenter, EntryOwner, FailoverConfirmation, FailoverProfile, FailoverSetting,
+    HostUpgrade, Liveness, Session, Site, State, Token, TokenStatus, UpgradeStep,
 };
 
 pub(super) fn initialised(state: &mut State, e: &event::SiteInitialised) {
@@ -33,6 +33,8 @@ pub(super) fn recovered(state: &mut State, e: &event::SiteRecovered, at: At) {
         site.ca = e.ca;
         site.recovered_at = at.seq;
     });
+    // The recovered log may lack a change of the failover profile that the remaining host has followed.
+    state.failover_confirmations.retain(|_, _| false);
     for vm in state.replicas.iter().map(|(vm, _)| *vm).collect::<Vec<_>>() {
         state.replicas.update(&vm, |replica| replica.is_recovered = true);
     }
@@ -60,6 +62,23 @@ pub(super) fn watchdog_changed(state: &mut State, e: &event::HostWatchdogChanged
     match e.is_suspended {
         true => state.suspended_watchdogs.insert(e.host, disarmed_at),
         false => drop(state.suspended_watchdogs.remove(&e.host)),
+    }
+}
+
+/// One event does both, so that every leader that issues a longer lease also waits for it.
+pub(super) fn failover_profile_changed(state: &mut State, e: &event::FailoverProfileChanged, at: At) {
+    let Some(site) = state.site.as_ref().map(|site| site.id) else { return };
+    state.failover_confirmations.retain(|_, _| false);
+    match e.profile {
+        FailoverProfile::Default => drop(state.failover_settings.remove(&site)),
+        profile => state.failover_settings.insert(site, FailoverSetting { profile, since: at.seq }),
+    }
+}
+
+pub(super) fn failover_confirmed(state: &mut State, e: &event::HostFailoverConfirmed) {
+    if state.hosts.contains(&e.host) {
+        let confirmation = FailoverConfirmation { watchdog_timeout_ms: e.watchdog_timeout_ms };
+        state.failover_confirmations.insert(e.host, confirmation);
     }
 }
 

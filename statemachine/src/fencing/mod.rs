@@ -3,6 +3,7 @@
 
 pub mod kdump;
 mod partition;
+pub mod profile;
 pub mod protection;
 mod target;
 mod verification;
@@ -218,11 +219,11 @@ fn general_outlook(state: &State, id: HostId) -> String {
             (Some(devices), _) => {
                 format!("{}; {}", reasons::failover_by_power(&names(devices)), reasons::FENCE_DEVICE_SWAP_UNDETECTED)
             }
-            (None, None) => reasons::FAILOVER_BY_LEASE.to_owned(),
+            (None, None) => profile::lease_outlook(state, id),
             (None, Some(why)) => reasons::failover_manual(&why),
         };
         let unverified = unverified.or_else(|| Some(reasons::devices_not_verified(&unverified_devices(state, id)?)));
-        let problems = unverified.into_iter().chain(failing_devices(state, id));
+        let problems = unverified.into_iter().chain(failing_devices(state, id)).chain(profile::obstacle(state, id));
         return outlook + &problems.map(|why| format!("; {why}")).collect::<String>();
     }
     if is_in_trial(state, id) {

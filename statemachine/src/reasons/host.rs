@@ -14,6 +14,13 @@ reasons! {
     FAILOVER_BY_LEASE = "if it fails, its highly available guests restart elsewhere within 30 seconds";
     failover_by_power(devices: Text) =
         "if it fails, {devices} powers it off, and its highly available guests restart elsewhere";
+    failover_by_short_lease(seconds: Word) =
+        "if it fails, its highly available guests restart elsewhere in about {seconds} s";
+    failover_profile_unconfirmed(profile: Word) =
+        "it has not confirmed the failover profile {profile} yet, which takes about 10 s while its hostd runs";
+    failover_profile_watchdog_outdated(profile: Word) =
+        "its quorate-watchdog has not switched to the failover profile {profile}, so reboot the host if it was \
+         upgraded since its last boot";
     failover_manual(why: Cause) = "if it fails, its guests need manual fencing: {why}";
     FENCE_AGENT_INVALID = "must be the name of a fence agent, such as fence_ipmilan";
     fence_agent_misspelled(agent: Word, name: Word) =

@@ -429,4 +429,9 @@ maps! {
     VmImport: vm_imports as "vm_import", VmId => super::VmImportRecord [outlives Vm];
     /// The seq of each disk's last overwrite in place, which changes its content but not its top. Level 13.
     DiskOverwrite: disk_overwrites as "disk_overwrite", DiskId => Seq [cascade Disk];
+    /// The failover profile, unless it is the default. Level 13.
+    FailoverSetting: failover_settings as "failover_setting", SiteId => super::FailoverSetting [];
+    /// For the current setting and the current boot of each host. Level 13.
+    FailoverConfirmation: failover_confirmations as "failover_confirmation", HostId => super::FailoverConfirmation
+        [cascade Host];
 }

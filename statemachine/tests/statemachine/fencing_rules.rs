@@ -3,6 +3,7 @@
 mod definitions;
 mod disarm;
 mod partition;
+mod profile;
 mod protection;
 
 use statemachine::command::{Actor, Command};

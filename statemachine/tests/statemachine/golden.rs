@@ -593,6 +593,8 @@ fn samples() -> Vec<Event> {
     .chain([
         HostNetworkOptionsRequested { host, options: crate::host_option_rules::options() }.into(),
         HostNetworkOptionsReported { host, options: crate::host_option_rules::options() }.into(),
+        statemachine::event::FailoverProfileChanged { profile: statemachine::state::FailoverProfile::Fast }.into(),
+        statemachine::event::HostFailoverConfirmed { host, watchdog_timeout_ms: Some(5_000) }.into(),
     ])
     .collect()
 }

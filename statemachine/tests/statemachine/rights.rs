@@ -95,6 +95,8 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::FenceDeviceHealth { host, device: device.clone(), is_failing: true },
         Command::ReportService { host, boot, is_stopped: true },
         Command::ReportWatchdog { host, disarmed_at: Seq(1), is_suspended: true },
+        Command::FailoverProfileSet { profile: statemachine::state::FailoverProfile::Fast },
+        Command::ReportFailoverTerms { host, boot, setting: Seq(1), watchdog_timeout_ms: None },
         Command::FenceDeviceCheck { host, device, power: PowerAction::On },
         Command::FenceDeviceRemove { host, name: text() },
         Command::HostPower { host, action: PowerAction::On, by: None },

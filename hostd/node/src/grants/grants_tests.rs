@@ -2,6 +2,7 @@ use consensus::platform::Platform;
 use statemachine::ids::BootId;
 use statemachine::state::{Liveness, ReleaseClass};
 
+use super::wire::Grant;
 use super::wire::Nonce;
 use super::*;
 use crate::test_site::{Site, TestCluster, boot, spec};
@@ -22,6 +23,7 @@ async fn request_grant(grants: &Grants, from: HostId, heartbeat: &Heartbeat) -> 
     match GrantResponse::decode(&grants.handle(from, heartbeat.encode()).await).expect("a valid response") {
         GrantResponse::Granted(grant) => Ok(grant),
         GrantResponse::Refused(refusal) => Err(refusal),
+        GrantResponse::GrantedWithTerms(..) => panic!("older hosts must get grants under the default profile"),
     }
 }
 

@@ -20,11 +20,11 @@ use std::time::Duration;
 
 use statemachine::command::Command;
 use statemachine::event::ReleaseEvidence;
-use statemachine::fencing;
+use statemachine::fencing::{self, profile};
 use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, HostId, Seq};
 use statemachine::mutant::{self, Mutant};
-use statemachine::state::{Host, Liveness, MigrationPhase};
+use statemachine::state::{FailoverProfile, FailoverTerms, Host, Liveness, MigrationPhase};
 use vmm_control::{MAX_LEASE_NS, QUIESCE_TIMEOUT_NS};
 
 use super::wire::{Grant, GrantRejection, Heartbeat};
@@ -32,11 +32,12 @@ use super::wire::{Grant, GrantRejection, Heartbeat};
 /// A time on this host's monotonic clock, counted from the start of the process.
 pub type MonotonicTime = Duration;
 
-/// Time from a host's last grant until a power-off by its fence devices is trusted (docs/design/hazards.md, *lying
-/// device*).
-const POWER_FENCE_DELAY: Duration = Duration::from_secs(14);
-/// Covers the drift between two hosts' clocks, at most one percent, and the watchdog's coarse timer.
-const MARGIN: Duration = Duration::from_secs(2);
+const DEFAULT_TERMS: FailoverTerms = FailoverProfile::Default.terms();
+// VMMs and the watchdog enforce the default terms without a message from the leader.
+const _: () = assert!(
+    (DEFAULT_TERMS.lease_ms + DEFAULT_TERMS.slack_ms) as u64 * 1_000_000 == MAX_LEASE_NS
+        && DEFAULT_TERMS.drain_ms as u64 * 1_000_000 == QUIESCE_TIMEOUT_NS
+);
 /// Delay after a failed proposal about a host.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -311,7 +312,7 @@ impl LeaseManager {
             let silent = known.silent_for(session.since, now);
             let ungranted = now.saturating_sub(known.granted.unwrap_or(session.since));
             let change = change(seen.liveness, known, silent, &timers);
-            let Some(change) = change.or_else(|| fence(fold, *host, seen, ungranted)) else { continue };
+            let Some(change) = change.or_else(|| fence(fold, *host, ungranted)) else { continue };
             // Stop grants before proposing, whatever the proposal's outcome.
             known.condemned |= change == LivenessChange::Lost;
             known.in_flight = Some(change);
@@ -451,20 +452,21 @@ fn change(liveness: Liveness, known: &HostState, silent: Duration, timers: &Time
 
 /// The fence proposal, if any, for a host that has had no grant for `ungranted`. Evidence that is already in the log
 /// needs no further wait.
-fn fence(fold: &Fold, id: HostId, host: &Host, ungranted: Duration) -> Option<LivenessChange> {
+fn fence(fold: &Fold, id: HostId, ungranted: Duration) -> Option<LivenessChange> {
     let (loss, evidence) = fencing::wanted(&fold.state, id)?;
     // A fence device may report a false power-off, so wait until at least the vCPUs have stopped.
-    let after = if evidence == ReleaseEvidence::Power { POWER_FENCE_DELAY } else { lease_fencing_delay(host) };
+    let after = match evidence {
+        ReleaseEvidence::Power => profile::power_wait(&fold.state, id),
+        _ => profile::lease_wait(&fold.state, id),
+    };
     let trusted = evidence == ReleaseEvidence::Power && mutant::is_on(Mutant::DeviceBelievedAtOnce);
     let is_over = ungranted >= after || trusted || mutant::is_on(Mutant::FencedWithinLease);
     (loss.evidence == Some(evidence) || is_over).then_some(LivenessChange::Fence { lost_at: loss.at, evidence })
 }
 
-/// Time from a host's last grant until none of its leased guests can write: the lease expires, then disk I/O drains or
-/// the watchdog resets the host (docs/design/hazards.md, *late write*).
+/// [`profile::lease_wait`] under the default profile, which is the longest.
 pub fn lease_fencing_delay(host: &Host) -> Duration {
-    let watchdog = Duration::from_millis(host.facts.watchdog_timeout_ms.unwrap_or(0).into());
-    Duration::from_nanos(MAX_LEASE_NS + QUIESCE_TIMEOUT_NS) + watchdog + MARGIN
+    DEFAULT_TERMS.lease_wait(host.facts.watchdog_timeout_ms.unwrap_or(0))
 }
 
 #[doc(hidden)]

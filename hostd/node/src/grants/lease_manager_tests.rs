@@ -209,6 +209,27 @@ fn an_unreachable_host_is_fenced_after_its_last_lease_and_watchdog_expire() {
 }
 
 #[test]
+fn the_fast_profile_shortens_the_wait_only_while_the_host_has_confirmed_it() {
+    let site = Site::with_hosts(3);
+    let host = site.hosts[1];
+    site.has_watchdog(host);
+    site.start(site.define("db", spec(ReleaseClass::Lease)), host);
+    let lost_at = site.duty(LivenessChange::Lost.command(host)).seq;
+    let fence = (host, LivenessChange::Fence { lost_at, evidence: ReleaseEvidence::Lease });
+    let wait_ms = || {
+        let is_due = |ms: &u64| leading().due(&site.now(), secs(100) + Duration::from_millis(*ms)).contains(&fence);
+        (0..60_000).step_by(500).find(is_due)
+    };
+    let setting = site.root(Command::FailoverProfileSet { profile: FailoverProfile::Fast }).seq;
+    assert_eq!(wait_ms(), Some(29_500));
+    let report = Command::ReportFailoverTerms { host, boot: boot(2), setting, watchdog_timeout_ms: Some(5_000) };
+    site.must(statemachine::command::Actor::Host(host), report);
+    assert_eq!(wait_ms(), Some(13_000));
+    site.root(Command::FailoverProfileSet { profile: FailoverProfile::Default });
+    assert_eq!(wait_ms(), Some(29_500));
+}
+
+#[test]
 fn a_leader_stall_does_not_count_toward_heartbeat_timeouts() {
     let site = Site::with_hosts(1);
     let host = site.hosts[0];

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use self::lease_manager::{
     HostLease, LeaseManager, LivenessChange, MonotonicTime, Outcome, Round, Ticket, Timers, Verdict,
 };
-use self::wire::{Grant, GrantRejection, GrantResponse, Heartbeat};
+use self::wire::{GrantRejection, GrantResponse, GrantTerms, Heartbeat};
 use crate::cluster::Cluster;
 use crate::config::Config;
 
@@ -65,7 +65,7 @@ pub struct GrantCounters {
 
 struct Arrival {
     heartbeat: Heartbeat,
-    respond: oneshot::Sender<Result<Grant, GrantRejection>>,
+    respond: oneshot::Sender<GrantResponse>,
 }
 
 /// Handle to this host's lease manager.
@@ -104,26 +104,26 @@ impl Grants {
 
     /// Handles the body of one [`wire::HEARTBEAT`] call. `from` is authenticated by the caller's certificate.
     pub async fn handle(&self, from: HostId, body: Bytes) -> Bytes {
-        let outcome = match Heartbeat::decode(&body) {
+        let response = match Heartbeat::decode(&body) {
             Ok(heartbeat) if heartbeat.host == from => self.request_grant(heartbeat).await,
-            Ok(_) => Err(GrantRejection::WrongSender),
+            Ok(_) => GrantResponse::Refused(GrantRejection::WrongSender),
             Err(error) => {
                 tracing::warn!(%from, "cannot decode a heartbeat: {error}");
-                Err(GrantRejection::Malformed)
+                GrantResponse::Refused(GrantRejection::Malformed)
             }
         };
-        let counter = if outcome.is_ok() { &self.counters.granted } else { &self.counters.refused };
+        let is_rejected = matches!(response, GrantResponse::Refused(_));
+        let counter = if is_rejected { &self.counters.refused } else { &self.counters.granted };
         counter.fetch_add(1, Ordering::Relaxed);
-        match outcome {
-            Ok(grant) => GrantResponse::Granted(grant).encode(),
-            Err(refusal) => GrantResponse::Refused(refusal).encode(),
-        }
+        response.encode()
     }
 
-    async fn request_grant(&self, heartbeat: Heartbeat) -> Result<Grant, GrantRejection> {
+    async fn request_grant(&self, heartbeat: Heartbeat) -> GrantResponse {
         let (respond, response) = oneshot::channel();
-        self.arrivals.try_send(Arrival { heartbeat, respond }).map_err(|_| GrantRejection::Busy)?;
-        response.await.unwrap_or(Err(GrantRejection::NotLeader))
+        if self.arrivals.try_send(Arrival { heartbeat, respond }).is_err() {
+            return GrantResponse::Refused(GrantRejection::Busy);
+        }
+        response.await.unwrap_or(GrantResponse::Refused(GrantRejection::NotLeader))
     }
 
     pub fn counters(&self) -> &GrantCounters {
@@ -173,7 +173,7 @@ struct Task {
     manager: Arc<Mutex<LeaseManager>>,
     counters: Arc<GrantCounters>,
     started: Instant,
-    waiting: HashMap<Ticket, oneshot::Sender<Result<Grant, GrantRejection>>>,
+    waiting: HashMap<Ticket, oneshot::Sender<GrantResponse>>,
     rounds: mpsc::Sender<(Round, Option<Seq>)>,
     proposals: mpsc::Sender<ProposalResult>,
     clock_checked_at: Instant,
@@ -235,14 +235,14 @@ impl Task {
             }
             Leadership::Following { .. } => lock(&self.manager).follow(),
         };
-        self.respond(verdicts);
+        self.respond(verdicts, None);
     }
 
     fn arrive(&mut self, arrival: Arrival) {
         let wall_ms = self.cluster.platform().clock.wall_ms();
         let (ticket, verdicts) = lock(&self.manager).heartbeat(arrival.heartbeat, self.now(), wall_ms);
         self.waiting.insert(ticket, arrival.respond);
-        self.respond(verdicts);
+        self.respond(verdicts, None);
     }
 
     /// Registers the round with the lease manager before the ReadIndex starts, so later heartbeats wait for the next
@@ -266,14 +266,20 @@ impl Task {
         }
         let fold = self.cluster.fold();
         let verdicts = lock(&self.manager).end_round(round, read, &fold, self.now());
-        self.respond(verdicts);
+        // From the same state as the grants, which is at least as new as the round.
+        self.respond(verdicts, GrantTerms::of(&fold.state));
     }
 
-    fn respond(&mut self, verdicts: Vec<Verdict>) {
+    fn respond(&mut self, verdicts: Vec<Verdict>, terms: Option<GrantTerms>) {
         for verdict in verdicts {
             if let Some(respond) = self.waiting.remove(&verdict.ticket) {
+                let response = match (verdict.outcome, terms) {
+                    (Ok(grant), None) => GrantResponse::Granted(grant),
+                    (Ok(grant), Some(terms)) => GrantResponse::GrantedWithTerms(grant, terms),
+                    (Err(why), _) => GrantResponse::Refused(why),
+                };
                 // A host that has disconnected will retry.
-                let _ = respond.send(verdict.outcome);
+                let _ = respond.send(response);
             }
         }
     }

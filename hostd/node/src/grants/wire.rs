@@ -6,7 +6,9 @@ use bytes::Bytes;
 use consensus::transport::PeerKind;
 use serde::{Deserialize, Serialize};
 use statemachine::codec::{self, CodecError};
+use statemachine::fencing::profile;
 use statemachine::ids::{BootId, Epoch, HostId, Seq};
+use statemachine::state::{FailoverTerms, State};
 use thiserror::Error;
 
 /// The kind of peer call that carries heartbeats.
@@ -47,6 +49,20 @@ pub struct Grant {
     pub session: u64,
 }
 
+/// The terms of a grant under a failover profile other than the default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantTerms {
+    /// The seq at which the profile was set.
+    pub setting: Seq,
+    pub terms: FailoverTerms,
+}
+
+impl GrantTerms {
+    pub(crate) fn of(state: &State) -> Option<GrantTerms> {
+        profile::setting(state).map(|setting| GrantTerms { setting: setting.since, terms: setting.profile.terms() })
+    }
+}
+
 /// Why a heartbeat got no grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum GrantRejection {
@@ -76,8 +92,11 @@ pub enum GrantRejection {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantResponse {
+    /// With the terms of the default profile.
     Granted(Grant),
     Refused(GrantRejection),
+    /// Feature level 13. A host of an older release cannot decode it, and so has no lease.
+    GrantedWithTerms(Grant, GrantTerms),
 }
 
 impl Heartbeat {

@@ -54,6 +54,28 @@ async fn a_host_retries_until_there_is_a_leader_and_its_lease_counts_from_the_se
 }
 
 #[tokio::test]
+async fn the_lease_and_the_api_address_follow_the_profile_of_each_grant() {
+    use statemachine::state::FailoverProfile;
+    let mut host = host();
+    host.cluster.lead(1);
+    for (profile, lease_ms, address_ms) in
+        [(FailoverProfile::Fast, 5_000, 5_000), (FailoverProfile::Default, 12_000, 7_000)]
+    {
+        let setting = host.cluster.site.root(Command::FailoverProfileSet { profile }).seq;
+        // The heartbeat of the next grant may have been sent already, but not that of the one after it.
+        host.grant.mark_unchanged();
+        let before = Boottime::now();
+        next_grant(&mut host).await;
+        let deadline = next_grant(&mut host).await.deadline;
+        assert!(deadline >= before.plus_ms(lease_ms) && deadline <= Boottime::now().plus_ms(lease_ms), "{profile:?}");
+        let address_end = host.handle.address_grant().borrow().as_ref().unwrap().deadline;
+        assert_eq!(deadline.ms_since(address_end), lease_ms - address_ms);
+        let terms = host.handle.terms().borrow().unwrap().terms;
+        assert_eq!(terms.map(|terms| terms.setting), (profile == FailoverProfile::Fast).then_some(setting));
+    }
+}
+
+#[tokio::test]
 async fn a_leader_without_a_majority_lets_its_own_lease_run_out() {
     let mut host = host();
     host.cluster.lead(1);

@@ -17,7 +17,8 @@ use consensus::platform::Clock;
 use consensus::tasks;
 use statemachine::command::HostFacts;
 use statemachine::fold::Fold;
-use statemachine::ids::{BootId, Epoch, HostId};
+use statemachine::ids::{BootId, Epoch, HostId, Seq};
+use statemachine::network::ApiAddress;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +29,7 @@ use self::view::GuestView;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::grants::lease_manager::switchovers;
-use crate::grants::wire::{GrantResponse, HEARTBEAT, Heartbeat, Nonce};
+use crate::grants::wire::{Grant, GrantResponse, GrantTerms, HEARTBEAT, Heartbeat, Nonce};
 
 /// Delay after a heartbeat that got no grant, instead of the full interval.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -69,9 +70,20 @@ pub struct LeaseStatus {
     pub epochs: usize,
 }
 
+/// The failover terms of the last grant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GrantedTerms {
+    pub(crate) deadline: Boottime,
+    pub(crate) applied: Seq,
+    /// `None` under the default profile.
+    pub(crate) terms: Option<GrantTerms>,
+}
+
 pub struct LeaseHandle {
     clock: Arc<dyn Clock>,
     grant: watch::Receiver<Option<ConfirmedGrant>>,
+    address_grant: watch::Receiver<Option<ConfirmedGrant>>,
+    terms: watch::Receiver<Option<GrantedTerms>>,
     counters: Arc<LeaseCounters>,
     shutdown: CancellationToken,
 }
@@ -80,6 +92,15 @@ impl LeaseHandle {
     /// The last grant of this boot. It may have expired; [`ConfirmedGrant::allows`] checks the deadline.
     pub fn grant(&self) -> watch::Receiver<Option<ConfirmedGrant>> {
         self.grant.clone()
+    }
+
+    /// As [`Self::grant`], with a lease of at most [`ApiAddress::LIFETIME`] under any failover profile.
+    pub fn address_grant(&self) -> watch::Receiver<Option<ConfirmedGrant>> {
+        self.address_grant.clone()
+    }
+
+    pub fn terms(&self) -> watch::Receiver<Option<GrantedTerms>> {
+        self.terms.clone()
     }
 
     pub fn counters(&self) -> &LeaseCounters {
@@ -107,13 +128,24 @@ pub fn spawn(
     guests: watch::Receiver<Arc<Vec<GuestView>>>,
 ) -> LeaseHandle {
     let (publish, grant) = watch::channel(None);
+    let (publish_address_grant, address_grant) = watch::channel(None);
+    let (publish_terms, terms) = watch::channel(None);
     let counters = Arc::new(LeaseCounters::default());
     let shutdown = CancellationToken::new();
     let record = LeaseRecord::new(cluster.host(), config.boot(), config.lease.as_millis() as u64);
     let clock = cluster.platform().clock.clone();
-    let sender = Sender { config, cluster, guests, record, publish, counters: counters.clone() };
+    let sender = Sender {
+        config,
+        cluster,
+        guests,
+        record,
+        publish,
+        publish_address_grant,
+        publish_terms,
+        counters: counters.clone(),
+    };
     tasks::spawn("lease", &shutdown, sender.run());
-    LeaseHandle { clock, grant, counters, shutdown }
+    LeaseHandle { clock, grant, address_grant, terms, counters, shutdown }
 }
 
 struct Sender {
@@ -122,6 +154,8 @@ struct Sender {
     guests: watch::Receiver<Arc<Vec<GuestView>>>,
     record: LeaseRecord,
     publish: watch::Sender<Option<ConfirmedGrant>>,
+    publish_address_grant: watch::Sender<Option<ConfirmedGrant>>,
+    publish_terms: watch::Sender<Option<GrantedTerms>>,
     counters: Arc<LeaseCounters>,
 }
 
@@ -145,7 +179,7 @@ impl Sender {
                     }
                 },
             };
-            let wait = if granted { self.config.heartbeat } else { RETRY_DELAY };
+            let wait = if granted { self.heartbeat_interval() } else { RETRY_DELAY };
             let early = async {
                 let live = self.early_heartbeat_due(&mut leadership).await;
                 // Send early, but rate-limited.
@@ -159,6 +193,12 @@ impl Sender {
                 live = early => if !live { return },
             }
         }
+    }
+
+    fn heartbeat_interval(&self) -> Duration {
+        let terms = self.publish_terms.borrow().and_then(|granted| granted.terms);
+        let granted = terms.map(|granted| Duration::from_millis(granted.terms.heartbeat_ms.into()));
+        granted.map_or(self.config.heartbeat, |interval| interval.min(self.config.heartbeat))
     }
 
     /// Returns the epoch of a migrated guest that is paused until this host has a grant for it. Each epoch skips the
@@ -232,14 +272,8 @@ impl Sender {
             }
         };
         match response {
-            Ok(GrantResponse::Granted(grant)) => match self.record.accept(&grant, Boottime::of(clock.as_ref())) {
-                Ok(confirmed) => {
-                    self.counters.granted.fetch_add(1, Ordering::Relaxed);
-                    self.publish.send_replace(Some(confirmed.clone()));
-                    true
-                }
-                Err(fault) => self.no_grant(leader, fault),
-            },
+            Ok(GrantResponse::Granted(grant)) => self.accept(leader, &grant, None),
+            Ok(GrantResponse::GrantedWithTerms(grant, terms)) => self.accept(leader, &grant, Some(terms)),
             Ok(GrantResponse::Refused(why)) => {
                 self.counters.refused.fetch_add(1, Ordering::Relaxed);
                 tracing::debug!(%leader, "the leader rejected a heartbeat: {why}");
@@ -251,6 +285,23 @@ impl Sender {
                 false
             }
         }
+    }
+
+    /// Publishes a valid grant, and returns whether it was one.
+    fn accept(&mut self, leader: HostId, grant: &Grant, terms: Option<GrantTerms>) -> bool {
+        let now = Boottime::of(self.cluster.platform().clock.as_ref());
+        let confirmed = match self.record.accept_with(grant, terms, now) {
+            Ok(confirmed) => confirmed.clone(),
+            Err(fault) => return self.no_grant(leader, fault),
+        };
+        self.counters.granted.fetch_add(1, Ordering::Relaxed);
+        let ConfirmedGrant { deadline, applied, .. } = confirmed;
+        let excess = Duration::from_millis(self.record.lease_ms(terms)).saturating_sub(ApiAddress::LIFETIME);
+        let address_end = Boottime::from_ns(deadline.as_ns().saturating_sub(excess.as_nanos() as u64));
+        self.publish_address_grant.send_replace(Some(ConfirmedGrant { deadline: address_end, ..confirmed.clone() }));
+        self.publish_terms.send_replace(Some(GrantedTerms { deadline, applied, terms }));
+        self.publish.send_replace(Some(confirmed));
+        true
     }
 
     fn no_grant(&self, leader: HostId, fault: GrantFault) -> bool {

@@ -1,7 +1,7 @@
 //! This host's lease state: the send time of each heartbeat, and the last grant that matches one of them.
 //!
-//! Every deadline is the local send time plus the lease duration. No value from the network affects it, because an
-//! echoed clock value from before a reboot could grant a whole day (docs/design/hazards.md, *borrowed time*).
+//! Every deadline is the local send time plus the lease duration. A value from the network can only shorten it, because
+//! an echoed clock value from before a reboot could grant a whole day (docs/design/hazards.md, *borrowed time*).
 //! [`ConfirmedGrant::allows`] is the only place that decides whether a guest may be started, resumed or have its lease
 //! extended (docs/design/permits.md, *Start*).
 
@@ -12,7 +12,7 @@ use statemachine::mutant::{self, Mutant};
 use thiserror::Error;
 
 use super::clock::Boottime;
-use crate::grants::wire::{Grant, Nonce};
+use crate::grants::wire::{Grant, GrantTerms, Nonce};
 
 /// Maximum number of outstanding heartbeats. At four per second, this covers more than one lease.
 const SENT_MAX: usize = 64;
@@ -79,6 +79,20 @@ impl LeaseRecord {
 
     /// Accepts a grant. Earlier outstanding heartbeats are dropped, because their responses would be stale.
     pub fn accept(&mut self, grant: &Grant, now: Boottime) -> Result<&ConfirmedGrant, GrantFault> {
+        self.accept_with(grant, None, now)
+    }
+
+    /// The duration of a lease with these terms.
+    pub(crate) fn lease_ms(&self, terms: Option<GrantTerms>) -> u64 {
+        terms.map_or(self.lease_ms, |granted| self.lease_ms.min(granted.terms.lease_ms.into()))
+    }
+
+    pub(crate) fn accept_with(
+        &mut self,
+        grant: &Grant,
+        terms: Option<GrantTerms>,
+        now: Boottime,
+    ) -> Result<&ConfirmedGrant, GrantFault> {
         if grant.host != self.host {
             return Err(GrantFault::OtherHost(grant.host));
         }
@@ -89,7 +103,7 @@ impl LeaseRecord {
         let sent = self.sent[open];
         self.sent.drain(..=open);
         let from = if mutant::is_on(Mutant::LeaseFromReceive) { now } else { sent.at };
-        let deadline = from.plus_ms(self.lease_ms);
+        let deadline = from.plus_ms(self.lease_ms(terms));
         if now >= deadline {
             return Err(GrantFault::TooLate);
         }
@@ -135,6 +149,18 @@ mod tests {
         record.send(Nonce(1), Boottime::from_ms(1_000));
         let deadline = record.accept(&grant(1), Boottime::from_ms(4_000)).unwrap().deadline;
         assert_eq!(deadline, Boottime::from_ms(13_000));
+    }
+
+    #[test]
+    fn the_terms_of_a_grant_can_only_shorten_its_lease() {
+        for (lease_ms, deadline_ms) in [(5_000, 6_000), (u32::MAX, 13_000)] {
+            let mut terms = statemachine::state::FailoverProfile::Fast.terms();
+            terms.lease_ms = lease_ms;
+            let (mut record, terms) = (record(), Some(GrantTerms { setting: Seq(3), terms }));
+            record.send(Nonce(1), Boottime::from_ms(1_000));
+            let deadline = record.accept_with(&grant(1), terms, Boottime::from_ms(4_000)).unwrap().deadline;
+            assert_eq!(deadline, Boottime::from_ms(deadline_ms));
+        }
     }
 
     #[test]

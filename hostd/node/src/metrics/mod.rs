@@ -169,6 +169,7 @@ metrics! {
     fence_unreachable: IntCounter = "quorate_fence_unreachable_total", "Hosts that this host, as leader, declared unreachable.";
     fence_recovered: IntCounter = "quorate_fence_recovered_total", "Suspected or unreachable hosts that this host, as leader, declared recovered.";
     fence_fenced: IntCounter = "quorate_fence_fenced_total", "Unreachable hosts that this host, as leader, fenced.";
+    fence_lease_wait_seconds: Gauge = "quorate_fence_lease_wait_seconds", "Time from this host's last grant until lease expiry can fence it, by the failover profile that is in effect for it.";
     fence_watchdog_armed: IntGauge = "quorate_fence_watchdog_armed", "Whether this host's watchdog is armed (1) or not (0).";
     fence_watchdog_suspended: IntGauge = "quorate_fence_watchdog_suspended", "Whether `fencing disarm` has suspended this host's watchdog (1) or not (0).";
 

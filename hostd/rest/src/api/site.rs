@@ -1,6 +1,8 @@
 //! `/v1/status`, `/v1/health`, site settings, and membership: `init`, `join`, `leave`.
 
+use hostd_api::failover::{SiteFailoverBody, SiteFailoverView};
 use hostd_api::health::{HostHealth, SiteHealth};
+use hostd_api::read::ReadQuery;
 use hostd_api::site::{InitRequest, JoinRequest, LeaveRequest, Membership, SitePatch, SiteUpgrade};
 use hostd_api::status::Status;
 use hostd_api::write::WriteResponse;
@@ -32,6 +34,16 @@ routes! {
     PATCH "/v1/site" [Administer]
     change(writer, body: Body<SitePatch>) -> WriteResponse
         => site::change(&writer, body).await?;
+
+    /// The failover profile of the site, and the times that are in effect for each host.
+    GET "/v1/site/failover" [Read]
+    failover(reader, query: Query<ReadQuery>) -> Item<SiteFailoverView>
+        => site::failover(&reader, &query).await?;
+
+    /// Sets the failover profile. Each host confirms `fast` in about 10 s. Needs feature level 13.
+    PUT "/v1/site/failover" [Administer]
+    set_failover(writer, body: Body<SiteFailoverBody>) -> WriteResponse
+        => site::set_failover(&writer, body).await?;
 
     /// Upgrades the hosts one at a time, each with the command in its `hostd.toml`.
     POST "/v1/site/upgrade" [Administer]

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use hostd_api::Problem;
+use hostd_api::failover::{SiteFailoverBody, SiteFailoverView};
 use hostd_api::problem::Code;
+use hostd_api::read::{Item, ReadQuery};
 use hostd_api::site::{Membership, SitePatch, SiteUpgrade};
 use hostd_api::status::{Counts, MemberStatus, Status};
 use hostd_api::write::WriteResponse;
@@ -71,6 +73,14 @@ pub async fn change(writer: &Writer, body: SitePatch) -> Result<WriteResponse, P
         }
     };
     writer.write(command).await
+}
+
+pub async fn failover(reader: &Reader, query: &ReadQuery) -> Result<Item<SiteFailoverView>, Problem> {
+    reader.item(query, |state| Ok(SiteFailoverView::of(state))).await
+}
+
+pub async fn set_failover(writer: &Writer, body: SiteFailoverBody) -> Result<WriteResponse, Problem> {
+    writer.write(Command::FailoverProfileSet { profile: body.profile }).await
 }
 
 pub async fn upgrade(writer: &Writer, body: SiteUpgrade) -> Result<WriteResponse, Problem> {

@@ -126,3 +126,16 @@ fn a_device_that_rounds_the_timeout_up_is_rejected() {
     let driver = Model { min_timeout: 60, ..Model::new("Other", Pretimeout::Unknown, 0) };
     assert_eq!(driver.configure().unwrap_err(), "/dev/watchdog0 set a timeout of 60 s instead of 10 s");
 }
+
+#[test]
+fn a_shorter_timeout_is_reported_as_the_device_enforces_it() {
+    let other = |min_timeout| Model { min_timeout, ..Model::new("Other", Pretimeout::Unknown, 0) };
+    let tco = Model { tick_ms: 600, expiries: 2, ..Model::new("iTCO_wdt", Pretimeout::ReadOnly, 0) };
+    for (driver, seconds) in [(other(1), 5), (other(8), 8), (other(10), 10), (tco, 6)] {
+        driver.configure().unwrap();
+        assert_eq!(change_timeout(&driver, Duration::from_secs(5)), Ok(Duration::from_secs(seconds)));
+        assert_eq!(driver.reset_ms(), seconds as i32 * 1000);
+        assert_eq!(change_timeout(&driver, TIMEOUT), Ok(TIMEOUT));
+        assert!((9_600..=10_000).contains(&driver.reset_ms()));
+    }
+}

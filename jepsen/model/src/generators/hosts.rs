@@ -56,6 +56,8 @@ generators! { draw;
         => {"cluster": draw.cluster()?, "role": "migration", "subnet": draw.maybe("192.0.2.0/24")};
 
     "FencingSwitch" Infrastructure 2 => {"armed": !draw.state.disarmed.is_empty()};
+    "FailoverProfileSet" Infrastructure 2
+        => {"profile": if draw.state.failover_settings.is_empty() { "fast" } else { "default" }};
     "FenceDeviceSet" Infrastructure 4 => {"host": draw.host()?, "device": {
         "name": "bmc",
         "agent": "fence_ipmilan", "options": {"ip": draw.name("bmc") + ".invalid"}, "secrets": {}, "order": 1,
@@ -100,6 +102,10 @@ generators! { draw;
     "ReportWatchdog" System 4 => {
         "host": draw.report(draw.host()?)?.host, "disarmed_at": draw.state.disarmed.values().next()?,
         "is_suspended": draw.flag(),
+    };
+    "ReportFailoverTerms" System 3, it = draw.report(draw.host()?)? => {
+        "host": it.host, "boot": it.boot, "setting": draw.state.failover_settings.values().next()?.since,
+        "watchdog_timeout_ms": draw.maybe(5_000),
     };
     "ReportLoad" System 2 => {"report": draw.report(draw.host()?)?, "busy": draw.flag()};
     "ReportMachine" System 3, host = draw.host()? => {"report": draw.report(host)?, "machine": {

@@ -177,6 +177,7 @@ const _: fn(&State) = |state| {
         disk_overwrites: _,
         lost_template_domains: _, recreated_disks: _, copy_statuses: _, backup_task_options: _,
         object_protections: _, backup_groups: _, unplanned_failovers: _, unreadable_repositories: _,
+        failover_settings: _, failover_confirmations: _,
         restored_sites: _, claim_checks: _, annotations: _, remembered_order: _, open_volumes: _, permit_index: _,
     } = state;
 };

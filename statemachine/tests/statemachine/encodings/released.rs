@@ -33,6 +33,8 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::DeviceBookings", "Event::VmHostDevicesBooked"),
     ("StateEntry::HostCapabilities", "Event::HostCapabilitiesReported"),
     ("StateEntry::DiskOverwrite", "Event::DiskOverwriteBegan"),
+    ("StateEntry::FailoverSetting", "Event::FailoverProfileChanged"),
+    ("StateEntry::FailoverConfirmation", "Event::HostFailoverConfirmed"),
     ("StateEntry::RecreatedDisk", "Event::DiskRecreated"),
     ("StateEntry::RepositorySettings", "Event::RepositoryConfigured"),
     ("StateEntry::UnplannedFailover", "Event::FailoverPointRecorded"),

@@ -464,6 +464,17 @@ fn fencing_step(state: &State, step: &ModelAction, any_host: HostId) -> (Actor, 
         let report = Command::ReportService { host, boot: known.facts.boot, is_stopped: b.is_multiple_of(2) };
         return (Actor::Host(host), host, report);
     }
+    let setting = state.failover_settings.values().next();
+    if let Some((setting, known)) = setting.zip(state.hosts.get(&host)).filter(|_| a % 5 == 1) {
+        let (boot, watchdog_timeout_ms) = (known.facts.boot, b.is_multiple_of(2).then_some(5_000));
+        let report = Command::ReportFailoverTerms { host, boot, setting: setting.since, watchdog_timeout_ms };
+        return (Actor::Host(host), host, report);
+    }
+    if a % 19 == 2 {
+        use statemachine::state::FailoverProfile;
+        let profile = if b.is_multiple_of(4) { FailoverProfile::Default } else { FailoverProfile::Fast };
+        return (root, leader, Command::FailoverProfileSet { profile });
+    }
     let disarmed = state.disarmed.values().next();
     if let Some(seq) = disarmed.or(state.suspended_watchdogs.get(&host)).filter(|_| a.is_multiple_of(7)) {
         let report = Command::ReportWatchdog { host, disarmed_at: *seq, is_suspended: disarmed.is_some() };

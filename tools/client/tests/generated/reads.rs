@@ -52,6 +52,7 @@
     ("/v1/quotas", round_trip::<List<QuotaView>>),
     ("/v1/site/address", round_trip::<Item<Option<ApiAddressView>>>),
     ("/v1/site/certificate", round_trip::<Item<Option<SiteCertificateView>>>),
+    ("/v1/site/failover", round_trip::<Item<SiteFailoverView>>),
     ("/v1/status", round_trip::<Status>),
     ("/v1/site-import-runs", round_trip::<List<SiteImportRunView>>),
     ("/v1/vm-imports", round_trip::<List<VmImportView>>),

@@ -217,6 +217,22 @@ operation! {
     site_certificate_set(json body: &SiteCertificateBody) -> WriteResponse;
 }
 operation! {
+    /// The failover profile of the site, and the times that are in effect for each host.
+    SiteFailoverOperation: GET "/v1/site/failover";
+    site_failover() -> Item<SiteFailoverView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Sets the failover profile. Each host confirms `fast` in about 10 s. Needs feature level 13.
+    SiteFailoverSetOperation: PUT "/v1/site/failover" idempotency_key;
+    site_failover_set(json body: &SiteFailoverBody) -> WriteResponse;
+}
+operation! {
     /// Cancels an upgrade for the hosts that it has not reached yet.
     SiteUpgradeStopOperation: DELETE "/v1/site/upgrade" idempotency_key;
     site_upgrade_stop() -> WriteResponse;

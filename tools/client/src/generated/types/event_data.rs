@@ -1013,6 +1013,8 @@ enumeration! {
     VmImportProgressed(Box<VmImportProgressedEvent>) = "VmImportProgressed",
     VmImportRemoved(Box<VmImportRemovedEvent>) = "VmImportRemoved",
     SiteImportRunRequested(Box<SiteImportRunRequestedEvent>) = "SiteImportRunRequested",
+    FailoverProfileChanged(Box<FailoverProfileChangedEvent>) = "FailoverProfileChanged",
+    HostFailoverConfirmed(Box<HostFailoverConfirmedEvent>) = "HostFailoverConfirmed",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -1072,6 +1074,11 @@ object! {
     vm: required VmId,
     repository: required String,
     point: required FailoverPoint,
+}
+object! {
+    /// Also ends the confirmations of all hosts.
+    FailoverProfileChangedEvent;
+    profile: required FailoverProfile,
 }
 object! {
     /// The site moved to this feature level, which every reachable host supports.
@@ -1269,6 +1276,13 @@ object! {
     HostDevicesReportedEvent;
     host: required HostId,
     devices: required HostDevices,
+}
+object! {
+    /// The host's guests have the lease of the site's failover profile. With `watchdog_timeout_ms`, its watchdog
+    /// enforces that profile too.
+    HostFailoverConfirmedEvent;
+    host: required HostId,
+    watchdog_timeout_ms: optional_nullable u32,
 }
 object! {
     /// The host's failure domain, such as a rack or a power feed, changed. Empty: the host shares none.

@@ -262,6 +262,12 @@ object! {
     total_bytes: nullable u64,
     free_bytes: nullable u64,
 }
+enumeration! {
+    /// How soon the highly available guests of a failed host restart elsewhere.
+    FailoverProfile: External;
+    Default = "default",
+    Fast = "fast",
+}
 object! {
     HaCounts;
     /// The highly available VMs that are assigned to a host.
@@ -270,6 +276,16 @@ object! {
     protected: required u64,
     /// Those for which no other host has the capacity.
     without_capacity: required u64,
+}
+object! {
+    HostFailoverView;
+    name: required String,
+    /// Time from the host's last grant until lease expiry fences it. Null without a watchdog or a reliable clock.
+    lease_wait_ms: nullable u64,
+    /// Time from the host's last grant until a power-off by its fence devices counts.
+    power_wait_ms: required u64,
+    /// Why the site's profile is not in effect on the host.
+    obstacle: nullable String,
 }
 object! {
     /// The part of the summary that only one host knows.
@@ -420,6 +436,20 @@ object! {
     expires: required String,
     /// PEM: the server certificate, then its issuers.
     chain: required String,
+}
+object! {
+    /// `PUT /v1/site/failover`.
+    SiteFailoverBody new(profile: FailoverProfile);
+    profile: required FailoverProfile,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
+object! {
+    SiteFailoverView;
+    /// The profile that is set. It takes effect on each host when that host has confirmed it.
+    profile: required FailoverProfile,
+    /// All hosts except a witness.
+    hosts: required Vec<HostFailoverView>,
 }
 object! {
     SiteHealth;

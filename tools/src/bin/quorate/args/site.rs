@@ -1,6 +1,7 @@
 //! `quorate init`, `quorate join` and `quorate site ...`.
 
 use clap::{Args, Subcommand};
+use statemachine::state::FailoverProfile;
 
 use super::{HostSettingsArgs, SiteAddressCommand, SiteCertificateCommand, SiteRestoreArgs, Wait};
 
@@ -31,16 +32,38 @@ pub struct JoinArgs {
     pub wait: Wait,
 }
 
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub enum FailoverProfileArg {
+    Default,
+    Fast,
+}
+
+impl From<FailoverProfileArg> for FailoverProfile {
+    fn from(profile: FailoverProfileArg) -> FailoverProfile {
+        match profile {
+            FailoverProfileArg::Default => FailoverProfile::Default,
+            FailoverProfileArg::Fast => FailoverProfile::Fast,
+        }
+    }
+}
+
 #[derive(Debug, Subcommand)]
 pub enum SiteCommand {
     /// Change site-wide settings
-    #[command(after_help = "Example:\n  quorate site set --voters 5")]
+    #[command(after_help = "Examples:\n  quorate site set --voters 5\n  quorate site set --failover-profile fast")]
+    #[command(group = clap::ArgGroup::new("setting").required(true))]
     Set {
         /// Number of voters: 3 tolerate one host failure, 5 tolerate two
         ///
         /// A new site allows 3. A site with fewer than five hosts has at most three.
-        #[arg(long, value_name = "N")]
-        voters: u8,
+        #[arg(long, value_name = "N", group = "setting")]
+        voters: Option<u8>,
+        /// How soon the HA guests of a failed host restart elsewhere: about 30 s (default) or 15 s (fast)
+        ///
+        /// With `fast`, HA guests pause after 5 s without a leader or without hostd, instead of 12 s, and disk I/O that
+        /// then hangs for 2 s can reset their host. `quorate host show` prints the time that is in effect for a host.
+        #[arg(long, value_name = "PROFILE", group = "setting")]
+        failover_profile: Option<FailoverProfileArg>,
     },
     /// Manage the one address of the API and the portal, which moves between hosts
     #[command(subcommand)]
@@ -48,6 +71,9 @@ pub enum SiteCommand {
     /// Manage the TLS certificate of the portal and the API for a DNS name of your own
     #[command(subcommand)]
     Certificate(SiteCertificateCommand),
+    /// List the hosts that keep the history for reports, and check their data warehouses
+    #[command(after_help = "Example:\n  quorate site history")]
+    History,
     /// Verify the site's own backup in all repositories, and upload the latest changes now
     #[command(after_help = "Example:\n  quorate site backup")]
     Backup,

@@ -4,7 +4,11 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use hostd_api::failover::{SiteFailoverBody, SiteFailoverView};
+use hostd_api::read::Item;
+use hostd_api::read::{List, ReadQuery};
 use hostd_api::site::{InitRequest, JoinRequest, Membership, SitePatch, SiteUpgrade};
+use hostd_api::warehouse::WarehouseView;
 use hostd_api::write::WriteResponse;
 use hostd_api::{JoinToken, SecretText, token_text};
 use statemachine::state::UpgradeStep;
@@ -19,17 +23,32 @@ use crate::wait::{self, PollResult};
 
 /// A token has about 200 characters, so much longer input is invalid.
 const TOKEN_INPUT_MAX_BYTES: usize = 4096;
+const FAILOVER_PATH: [&str; 3] = ["v1", "site", "failover"];
 
 pub async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         SiteCommand::Certificate(command) => super::site_certificate::run(context, command).await,
+        SiteCommand::History => {
+            let warehouses: List<WarehouseView> = client.get(&["v1", "warehouses"], &ReadQuery::default()).await?;
+            output::show(context.format, &warehouses)
+        }
         SiteCommand::Backup => super::backup_site::back_up(context).await,
         SiteCommand::Resume => super::backup_site::resume(context).await,
         SiteCommand::Restore(_) => {
             Err(Failure::Usage("`site restore` restores onto the machine that it runs on; omit --server".to_owned()))
         }
-        SiteCommand::Set { voters } => {
+        SiteCommand::Set { failover_profile: Some(profile), .. } => {
+            let body = SiteFailoverBody { profile: profile.into() };
+            let response: WriteResponse = client.put(&FAILOVER_PATH, &body).await?;
+            let (profile, seq) = (body.profile.as_str(), response.seq);
+            let message = format!("failover profile set to {profile} (seq {seq}); follow it with `quorate status`");
+            output::done(context.format, &response, &message)
+        }
+        SiteCommand::Set { voters: None, .. } => {
+            Err(Failure::Usage("no change specified; see `quorate site set --help`".to_owned()))
+        }
+        SiteCommand::Set { voters: Some(voters), .. } => {
             let response = client.site_change(&SitePatch { voters: Some(voters), ..SitePatch::default() }).await?;
             output::done(
                 context.format,
@@ -144,7 +163,11 @@ pub async fn status(context: &Context) -> Result<(), Failure> {
     let status = context.client.status().await?;
     let host_names =
         if status.member.is_some() { super::lookup::host_names(context).await } else { Default::default() };
-    output::show(context.format, &output::StatusDetails { status, host_names })
+    // The status must also print without a leader, and from a host of an earlier release, which has no such route.
+    let lookup = async { context.client.get_once(&FAILOVER_PATH, &[("consistency", "local")]).await.ok() };
+    let failover = if status.member.is_some() { super::lookup::for_table(context, lookup).await } else { None };
+    let failover = failover.map(|response: Item<SiteFailoverView>| response.item);
+    output::show(context.format, &output::StatusDetails { status, host_names, failover })
 }
 
 pub async fn leave(context: &Context) -> Result<(), Failure> {

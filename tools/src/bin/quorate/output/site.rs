@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hostd_api::cluster::ClusterView;
 use hostd_api::digest::StateDigest;
+use hostd_api::failover::SiteFailoverView;
 use hostd_api::host::SpmView;
 use hostd_api::read::List;
 use hostd_api::session::SignInLink;
@@ -13,6 +14,7 @@ use hostd_api::token::{TokenCreated, TokenDetails, TokenState};
 use hostd_api::webhook::WebhookView;
 use jiff::Timestamp;
 use serde::Serialize;
+use statemachine::state::FailoverProfile;
 use statemachine::{HostId, Seq};
 
 use super::fields::{moment, relative_time};
@@ -45,6 +47,18 @@ pub struct StatusDetails {
     /// Hosts that are not in here are shown by ID.
     #[serde(skip)]
     pub host_names: BTreeMap<HostId, String>,
+    #[serde(skip)]
+    pub failover: Option<SiteFailoverView>,
+}
+
+fn failover_line(view: &SiteFailoverView) -> String {
+    let pending = view.hosts.iter().filter(|host| host.obstacle.is_some());
+    let (profile, pending) = (view.profile.as_str(), pending.map(|host| host.name.as_str()).collect::<Vec<_>>());
+    match pending[..] {
+        [] => format!("{profile}, in effect on all hosts"),
+        [host] => format!("{profile}, not in effect on {host}; see `quorate host show {host}`"),
+        [host, ..] => format!("{profile}, not in effect on {} hosts; see `quorate host show {host}`", pending.len()),
+    }
 }
 
 impl Show for StatusDetails {
@@ -82,6 +96,9 @@ impl Show for StatusDetails {
             count => format!(", {count} unknown"),
         };
         table.field("vms", format!("{} of {} up{unknown}", counts.vms_up, counts.vms));
+        if let Some(view) = self.failover.as_ref().filter(|view| view.profile != FailoverProfile::Default) {
+            table.field("failover", failover_line(view));
+        }
         table.field("version", format!("{}, feature level {}", status.version, member.feature_level));
         for alarm in &member.alarms {
             table.field("ALARM", alarm);

@@ -1,0 +1,203 @@
+//! The files with which hostd requests the timers of a failover profile, and the watchdog acknowledges them
+//! (docs/design/permits.md, *Failover profiles*).
+//!
+//! The request outlives a restart of either process. A watchdog of an older release never acknowledges it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::device::TIMEOUT;
+use crate::guests::Guests;
+
+const REQUEST: &str = "terms.json";
+const ACKNOWLEDGEMENT: &str = "terms-applied.json";
+
+/// Timers that are shorter than the default ones.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchdogTerms {
+    /// With `setting`, this keeps an old acknowledgement from matching a new request, even if `run_dir` is no tmpfs.
+    pub boot: String,
+    pub setting: u64,
+    /// The lease that is assumed for a guest until it reports its deadline.
+    pub lease_ms: u32,
+    pub drain_ms: u32,
+    pub timeout_ms: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Acknowledgement {
+    terms: WatchdogTerms,
+    /// The longest time from a ping to the reset, which is more than requested on some devices.
+    timeout_ms: u32,
+}
+
+#[derive(Debug, Clone)]
+pub struct TermsFiles {
+    directory: PathBuf,
+}
+
+impl TermsFiles {
+    /// `run_dir` comes from `hostd.toml`.
+    pub fn new(run_dir: &Path) -> TermsFiles {
+        TermsFiles { directory: run_dir.join("watchdog") }
+    }
+
+    pub fn request_path(&self) -> PathBuf {
+        self.directory.join(REQUEST)
+    }
+
+    /// `None` requests the default timers. Does nothing until the watchdog has created its directory.
+    pub fn request(&self, terms: Option<&WatchdogTerms>) -> io::Result<()> {
+        match self.read::<WatchdogTerms>(REQUEST) {
+            Ok(current) if current.as_ref() == terms => Ok(()),
+            _ => self.replace(REQUEST, terms),
+        }
+    }
+
+    /// The longest time from a ping to the reset, if the watchdog enforces exactly these terms.
+    pub fn acknowledged_timeout_ms(&self, terms: &WatchdogTerms) -> Option<u32> {
+        let acknowledgement: Acknowledgement = self.read(ACKNOWLEDGEMENT).ok()??;
+        (acknowledgement.terms == *terms).then_some(acknowledgement.timeout_ms)
+    }
+
+    fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
+        match std::fs::read(self.directory.join(name)) {
+            Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Not synced: the files are void after a reboot, and a slow disk must not delay a ping.
+    fn replace(&self, name: &str, content: Option<&impl Serialize>) -> io::Result<()> {
+        let path = self.directory.join(name);
+        let result = match content {
+            Some(content) => {
+                let temporary = path.with_extension("new");
+                let written = std::fs::write(&temporary, serde_json::to_vec(content)?);
+                written.and_then(|()| std::fs::rename(temporary, path))
+            }
+            None => std::fs::remove_file(path),
+        };
+        result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    }
+}
+
+/// The watchdog's side of the files.
+pub(crate) struct TermsSwitch {
+    files: TermsFiles,
+    requested: Option<WatchdogTerms>,
+    /// Whether the device, the guests and the acknowledgement match `requested`.
+    is_applied: bool,
+}
+
+impl TermsSwitch {
+    /// Gives `guests` the requested timers at once, because the log may already rely on them.
+    pub(crate) fn new(run_dir: &Path, guests: &Guests) -> TermsSwitch {
+        let mut switch = TermsSwitch { files: TermsFiles::new(run_dir), requested: None, is_applied: false };
+        switch.read_request();
+        guests.set_terms(switch.requested.as_ref());
+        switch
+    }
+
+    /// An unreadable request changes nothing, so that an error never lengthens a timer.
+    pub(crate) fn read_request(&mut self) {
+        if let Ok(requested) = self.files.read(REQUEST)
+            && requested != self.requested
+        {
+            (self.requested, self.is_applied) = (requested, false);
+        }
+    }
+
+    /// Switches to the request that was read last. Does nothing while a reset is due, because setting the timeout of a
+    /// device also pings it.
+    pub(crate) fn apply(
+        &mut self,
+        is_reset_due: bool,
+        guests: &Guests,
+        set_timeout: impl FnOnce(Duration) -> io::Result<Duration>,
+    ) {
+        if self.is_applied || is_reset_due {
+            return;
+        }
+        self.is_applied = true;
+        guests.set_terms(self.requested.as_ref());
+        let wanted = self.requested.as_ref().map_or(TIMEOUT, |terms| Duration::from_millis(terms.timeout_ms.into()));
+        let timeout = set_timeout(wanted).inspect_err(|error| {
+            tracing::error!(
+                "cannot change the timeout of the watchdog, so its failover profile is not confirmed: {error}"
+            );
+        });
+        let acknowledgement = self.requested.clone().zip(timeout.ok()).map(|(terms, timeout)| {
+            tracing::info!(drain_ms = terms.drain_ms, ?timeout, "switched to the timers of the failover profile");
+            Acknowledgement { terms, timeout_ms: timeout.as_millis() as u32 }
+        });
+        if let Err(error) = self.files.replace(ACKNOWLEDGEMENT, acknowledgement.as_ref()) {
+            tracing::error!(directory = %self.files.directory.display(), "cannot acknowledge the failover profile: {error}");
+            self.is_applied = false;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::suspension::Suspension;
+
+    fn terms(setting: u64) -> WatchdogTerms {
+        WatchdogTerms { boot: "a".to_owned(), setting, lease_ms: 5_000, drain_ms: 2_000, timeout_ms: 5_000 }
+    }
+
+    /// One iteration of the main loop, on a device that adds a second. Returns the timeout that was set, if any.
+    fn iterate(switch: &mut TermsSwitch, guests: &Guests, is_reset_due: bool) -> Option<u64> {
+        let mut set = None;
+        switch.read_request();
+        switch.apply(is_reset_due, guests, |wanted| {
+            set = Some(wanted.as_secs());
+            Ok(wanted + Duration::from_secs(1))
+        });
+        set
+    }
+
+    #[test]
+    fn a_request_is_acknowledged_with_the_timeout_of_the_device_unless_a_reset_is_due() {
+        let run_dir = tempfile::tempdir().unwrap();
+        let (files, guests) = (TermsFiles::new(run_dir.path()), Guests::of(run_dir.path()));
+        files.request(Some(&terms(7))).unwrap();
+        assert!(!Suspension::new(run_dir.path()).is_supported(), "only the watchdog creates its directory");
+        Suspension::new(run_dir.path()).announce_support().unwrap();
+        let mut switch = TermsSwitch::new(run_dir.path(), &guests);
+
+        files.request(Some(&terms(7))).unwrap();
+        assert_eq!(iterate(&mut switch, &guests, true), None, "that would postpone the reset");
+        assert_eq!((files.acknowledged_timeout_ms(&terms(7)), guests.drain_ns()), (None, 5_000_000_000));
+        assert_eq!(iterate(&mut switch, &guests, false), Some(5));
+        assert_eq!((files.acknowledged_timeout_ms(&terms(7)), guests.drain_ns()), (Some(6_000), 2_000_000_000));
+        assert_eq!(files.acknowledged_timeout_ms(&terms(8)), None);
+        assert_eq!(files.acknowledged_timeout_ms(&WatchdogTerms { boot: "b".to_owned(), ..terms(7) }), None);
+
+        std::fs::write(files.request_path(), "{").unwrap();
+        assert_eq!(iterate(&mut switch, &guests, false), None, "an invalid request");
+        files.request(None).unwrap();
+        assert_eq!(iterate(&mut switch, &guests, false), Some(10));
+        assert_eq!((files.acknowledged_timeout_ms(&terms(7)), guests.drain_ns()), (None, 5_000_000_000));
+    }
+
+    #[test]
+    fn a_restarted_watchdog_keeps_the_terms_or_removes_its_acknowledgement() {
+        let run_dir = tempfile::tempdir().unwrap();
+        Suspension::new(run_dir.path()).announce_support().unwrap();
+        let (files, guests) = (TermsFiles::new(run_dir.path()), Guests::of(run_dir.path()));
+        files.request(Some(&terms(7))).unwrap();
+        let mut switch = TermsSwitch::new(run_dir.path(), &guests);
+        assert_eq!(guests.drain_ns(), 2_000_000_000, "before the device is armed");
+        assert_eq!(iterate(&mut switch, &guests, false), Some(5));
+
+        TermsSwitch::new(run_dir.path(), &guests).apply(false, &guests, |_| Err(io::Error::other("no such device")));
+        assert_eq!(files.acknowledged_timeout_ms(&terms(7)), None);
+    }
+}

@@ -1,0 +1,84 @@
+//! The failover profile of the site, and the hosts' confirmations of it (ADR 86).
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::ids::Seq;
+
+/// How soon the highly available guests of a failed host restart elsewhere.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FailoverProfile {
+    /// About 30 s. Guests keep running for 12 s without a leader.
+    #[default]
+    Default,
+    /// About 15 s. Guests keep running for 5 s without a leader.
+    Fast,
+}
+
+impl FailoverProfile {
+    /// Hosts and leaders of different releases must agree on these values, so other values need another profile.
+    pub const fn terms(self) -> FailoverTerms {
+        let (heartbeat_ms, lease_ms, slack_ms, drain_ms, watchdog_ms, margin_ms) = match self {
+            FailoverProfile::Default => (1_000, 12_000, 500, 5_000, 10_000, 2_000),
+            FailoverProfile::Fast => (500, 5_000, 0, 2_000, 5_000, 1_000),
+        };
+        FailoverTerms { heartbeat_ms, lease_ms, slack_ms, drain_ms, watchdog_ms, margin_ms }
+    }
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            FailoverProfile::Default => "default",
+            FailoverProfile::Fast => "fast",
+        }
+    }
+}
+
+/// The timers of a profile. Grants carry them, encoded by position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverTerms {
+    pub heartbeat_ms: u32,
+    /// From the send time of a heartbeat to the deadline of the guests.
+    pub lease_ms: u32,
+    /// How much longer than a lease the watchdog waits for a guest that has not reported its deadline.
+    pub slack_ms: u32,
+    /// From the deadline until the watchdog stops pinging for a guest that has not quiesced.
+    pub drain_ms: u32,
+    /// From the last ping to the reset, if the device supports that timeout.
+    pub watchdog_ms: u32,
+    /// Covers the drift between two hosts' clocks, at most one percent, and the watchdog's coarse timer.
+    pub margin_ms: u32,
+}
+
+impl FailoverTerms {
+    /// Time from a host's last grant until none of its leased guests can write: the lease expires, then disk I/O drains
+    /// or the watchdog resets the host (docs/design/hazards.md, *late write*).
+    pub fn lease_wait(self, watchdog_timeout_ms: u32) -> Duration {
+        let parts = [self.lease_ms, self.slack_ms, self.drain_ms, watchdog_timeout_ms, self.margin_ms];
+        Duration::from_millis(parts.into_iter().map(u64::from).sum())
+    }
+
+    /// Time from a host's last grant until its vCPUs have stopped, so that a false report of a power-off cannot make a
+    /// guest run twice (docs/design/hazards.md, *lying device*).
+    pub fn power_wait(self) -> Duration {
+        Duration::from_millis(u64::from(self.lease_ms) + u64::from(self.margin_ms))
+    }
+}
+
+/// A profile other than the default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverSetting {
+    pub profile: FailoverProfile,
+    /// The seq of the change, which identifies this setting in grants and confirmations.
+    pub since: Seq,
+}
+
+/// A host's report that, in its current boot, no guest has a longer lease than the current setting allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverConfirmation {
+    /// The longest time from the last ping to the reset. `None` unless the watchdog has switched to the setting's terms.
+    pub watchdog_timeout_ms: Option<u32>,
+}
