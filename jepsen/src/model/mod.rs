@@ -7,6 +7,7 @@
 pub mod claims;
 pub mod migration;
 pub mod permits;
+pub mod profiles;
 pub mod storage;
 
 use std::time::Instant;
@@ -19,6 +20,7 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model};
 use self::claims::ClaimRule;
 use self::migration::Migration;
 use self::permits::{Permits, World};
+use self::profiles::ProfileRule;
 use self::storage::Storage;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,7 +125,7 @@ impl Rule {
 }
 
 /// The result of an exhaustive check.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ModelCheckResult {
     pub states: usize,
     /// The failed property and its shortest counterexample, which is empty for a reachability property.
@@ -187,6 +189,11 @@ pub fn run(args: &ModelArgs) -> anyhow::Result<bool> {
     };
     Rule::ALL.iter().for_each(|rule| add_row(rule.hazard(), rule, &|holds| rule.try_all(holds)));
     ClaimRule::ALL.iter().for_each(|rule| add_row("two sites", rule, &|holds| rule.check(holds)));
+    // These rules share one model, so one check with all of them is enough.
+    let all = ProfileRule::ALL[0].check(true);
+    for rule in ProfileRule::ALL {
+        add_row("changed terms", &rule, &|holds| if holds { all.clone() } else { rule.check(false) });
+    }
     println!("{table}");
     println!("model: {}", if passed { "ok" } else { "FAILED" });
     Ok(passed)
