@@ -4,7 +4,7 @@
 //! any moment, and several may write at once.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -55,6 +55,8 @@ pub struct Database {
     is_file: bool,
     /// Statuses that ended before this time have their final rows in `unknown_period`.
     checked_until_ms: AtomicI64,
+    /// This process is reading the hosts' samples for the first time, so the newest minute may be of one host only.
+    pub(crate) is_catching_up: AtomicBool,
 }
 
 /// Counts and a digest, for comparing two warehouses.
@@ -127,7 +129,7 @@ impl Database {
             format!("{file}; dwhd creates it, see `systemctl status dwhd`")
         });
         let pool = options.connect(&address).await.with_context(|| format!("cannot open {what}"))?;
-        Ok(Database { pool, is_file, checked_until_ms: AtomicI64::new(0) })
+        Ok(Database { pool, is_file, checked_until_ms: AtomicI64::new(0), is_catching_up: AtomicBool::new(false) })
     }
 
     /// Opens `sqlite:/var/lib/quorate/dwh.db` or `postgres://user@host/database`. With `is_new`, a missing file is

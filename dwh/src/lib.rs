@@ -16,7 +16,7 @@
 //! - [`database`]: SQLite or PostgreSQL. Also stores the events, so that the derived tables can be rebuilt.
 //!   [`aggregate`]: hours and days. [`ovirt`]: oVirt-compatible views.
 //! - [`follow`], [`pull`]: continuously copy events and samples from the hosts. [`report`], [`chart`]: output for
-//!   users. A report has `series` and a `scope`; `server` serves both to hostd.
+//!   users. A report has `series` and a `scope`; `server` serves both to hostd. `coverage`: what a period lacks.
 //!
 //! Every history row is derived from the log alone and keyed by its log position (invariant W1). So writes are
 //! idempotent, and several `dwhd` may write at once. The same holds for the minutes, which are derived from the
@@ -26,6 +26,7 @@
 
 pub mod aggregate;
 pub mod chart;
+mod coverage;
 pub mod database;
 pub mod entity;
 mod entity_list;

@@ -1,5 +1,6 @@
 //! `dwhd`: see [`dwh`].
 
+mod election;
 mod settings;
 
 use std::fmt::Display;
@@ -15,6 +16,7 @@ use dwh::aggregate::Retention;
 use dwh::database::Database;
 use dwh::follow::{follow, now_ms};
 use dwh::pull::{PULL_INTERVAL, Pull};
+use dwh::report::Period;
 use dwh::server::serve_with_reports;
 use hostd_api::chart::HistoryQuery;
 use hostd_api::report::{ReportKind, ReportRequest};
@@ -22,6 +24,8 @@ use hostd_client::client::Client;
 use hostd_client::connection::Connection;
 use hostd_client::duration::parse_duration;
 use hostd_client::report::{ReportArgs, missing_rows_note, table_rows};
+
+use crate::election::StandbyNotice;
 
 /// The delay before retrying after a failure, such as a host restart or an unavailable database.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -41,6 +45,12 @@ struct Args {
         hide_env_values = true
     )]
     database: String,
+    /// Whether the command line or the environment has set `database`.
+    #[arg(skip)]
+    has_explicit_database: bool,
+    /// When the service records [default: elected; always with --database or --server]
+    #[arg(long, global = true, env = "QUORATE_RECORD", value_name = "WHEN", value_enum)]
+    record: Option<RecordPolicy>,
     // Before `connection`, whose help heading also applies to the options after it.
     #[command(flatten)]
     keep: RetentionArgs,
@@ -48,6 +58,14 @@ struct Args {
     connection: Connection,
     #[command(subcommand)]
     command: Option<Command>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum RecordPolicy {
+    /// While this host is one of the site's history hosts
+    Elected,
+    /// On any host
+    Always,
 }
 
 /// Retention of statistics
@@ -91,6 +109,9 @@ enum Command {
         /// Output format
         #[arg(long, short, value_enum, default_value = "table")]
         output: ReportFormat,
+        /// Fail if the database lacks a part of the period, so that `quorate report` can use another host
+        #[arg(long, hide = true)]
+        if_complete: bool,
     },
     /// Run an SQL query
     #[command(
@@ -133,8 +154,9 @@ fn parse_args() -> Args {
     let matches = Args::command().get_matches();
     let mut args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let only_reads = matches!(args.command, Some(Command::Report { .. } | Command::Query { .. }));
+    args.has_explicit_database = matches.value_source("database") != Some(ValueSource::DefaultValue);
     if only_reads
-        && matches.value_source("database") == Some(ValueSource::DefaultValue)
+        && !args.has_explicit_database
         && let Some(database) = settings::service_database()
     {
         args.database = database;
@@ -222,7 +244,58 @@ async fn serve_charts_loop(database: &Database, database_url: &str, connection: 
     }
 }
 
+fn connect(connection: &Connection) -> anyhow::Result<Client> {
+    Ok(Client::new(&connection.clone().options().map_err(anyhow::Error::msg)?)?)
+}
+
+/// Records and serves the history. Returns only if the database cannot be opened.
+async fn record(args: &Args, client: &Client) -> anyhow::Result<()> {
+    let (database, keep) = (Database::open(&args.database, true).await?, args.keep.times());
+    StandbyNotice::of(&args.database).remove()?;
+    tokio::join!(
+        follow_loop(&database, client, keep),
+        statistics_loop(&database, client, keep, args.database.strip_prefix("sqlite:").map(Path::new)),
+        serve_charts_loop(&database, &args.database, &args.connection)
+    );
+    Ok(())
+}
+
+async fn run_service(args: &Args) -> anyhow::Result<()> {
+    let (client, is_remote) = (connect(&args.connection)?, !args.connection.server.is_empty());
+    let default = if args.has_explicit_database || is_remote { RecordPolicy::Always } else { RecordPolicy::Elected };
+    if args.record.unwrap_or(default) == RecordPolicy::Always {
+        return record(args, &client).await;
+    }
+    anyhow::ensure!(!is_remote, "--record elected conflicts with --server, because only hosts are elected; omit one");
+    loop {
+        election::until_elected(&client, &StandbyNotice::of(&args.database)).await;
+        // Cancelling is as safe as a crash: every write is a transaction.
+        tokio::select! {
+            result = record(args, &client) => return result,
+            () = election::until_replaced(&client) => {}
+        }
+    }
+}
+
+/// The outdated database of a host that is not elected is read only on request.
+fn check_standby(args: &Args) -> anyhow::Result<()> {
+    let Some(notice) = StandbyNotice::of(&args.database).read() else { return Ok(()) };
+    anyhow::ensure!(
+        args.has_explicit_database,
+        "{notice}; run the command there, or add --database {} to read what this host recorded earlier",
+        args.database
+    );
+    eprintln!("warning: this database is no longer updated, because {notice}");
+    Ok(())
+}
+
 async fn run(args: Args) -> anyhow::Result<bool> {
+    if let None | Some(Command::Run) = args.command {
+        return run_service(&args).await.map(|()| true);
+    }
+    if let Some(Command::Report { .. } | Command::Query { .. }) = args.command {
+        check_standby(&args)?;
+    }
     if let Some(Command::Manual) = args.command {
         clap_mangen::Man::new(Args::command()).section("8").render(&mut std::io::stdout())?;
         return Ok(true);
@@ -234,21 +307,10 @@ async fn run(args: Args) -> anyhow::Result<bool> {
         return Ok(true);
     }
     let command = args.command.unwrap_or(Command::Run);
-    let writes = matches!(command, Command::Run | Command::Catchup);
-    let database = Database::open(&args.database, writes).await?;
-    let client = || anyhow::Ok(Client::new(&args.connection.clone().options().map_err(anyhow::Error::msg)?)?);
+    let database = Database::open(&args.database, matches!(command, Command::Catchup)).await?;
     match command {
-        Command::Run => {
-            let (client, keep) = (client()?, args.keep.times());
-            tokio::join!(
-                follow_loop(&database, &client, keep),
-                statistics_loop(&database, &client, keep, args.database.strip_prefix("sqlite:").map(Path::new)),
-                serve_charts_loop(&database, &args.database, &args.connection)
-            );
-            Ok(true)
-        }
         Command::Catchup => {
-            let (client, keep) = (client()?, args.keep.times());
+            let (client, keep) = (connect(&args.connection)?, args.keep.times());
             let head = follow(&database, &client, false, &mut None, keep.minutes_ms).await?;
             Pull::default().once(&database, &client).await?;
             database.aggregate(now_ms(), keep).await?;
@@ -280,9 +342,14 @@ async fn run(args: Args) -> anyhow::Result<bool> {
             print_line(table)?;
             Ok(true)
         }
-        Command::Report { args: ReportArgs { about, from, to, count, .. }, output } => {
+        Command::Report { args: ReportArgs { about, from, to, count, .. }, output, if_complete } => {
             let (from_ms, to_ms) = (from.as_millisecond(), to.map_or_else(now_ms, |to| to.as_millisecond()));
             anyhow::ensure!(from_ms < to_ms, "--from must be before --to");
+            let status = database.status(Period { from_ms, to_ms }, now_ms()).await?;
+            if let Some(lag) = status.lag(status.seq, to_ms.min(now_ms()).max(0).unsigned_abs()) {
+                anyhow::ensure!(!if_complete, lag.message);
+                eprintln!("warning: {}", lag.message);
+            }
             let kind = ReportKind::named(&about).expect("clap accepts only the names of reports");
             let report = database.report(&ReportRequest { kind, from_ms, to_ms, count, projects: None }, None).await?;
             match output {
@@ -300,6 +367,6 @@ async fn run(args: Args) -> anyhow::Result<bool> {
             }
             Ok(true)
         }
-        Command::Manual | Command::ReportWorker => Ok(true),
+        Command::Run | Command::Manual | Command::ReportWorker => Ok(true),
     }
 }

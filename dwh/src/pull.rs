@@ -2,6 +2,7 @@
 //! it returns.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -43,6 +44,7 @@ impl Pull {
     pub async fn once(&mut self, database: &Database, client: &Client) -> anyhow::Result<()> {
         let hosts: List<HostView> = client.get(&["v1", "hosts"], &ReadQuery::default()).await?;
         let mut readers = std::mem::take(&mut self.readers);
+        database.is_catching_up.store(readers.is_empty(), Ordering::Relaxed);
         let mut reading = Vec::new();
         for host in hosts.items {
             let reader = match readers.remove(&host.id.0) {
@@ -64,6 +66,7 @@ impl Pull {
                 Err(error) => failure = Some(error),
             }
         }
+        database.is_catching_up.store(false, Ordering::Relaxed);
         failure.map_or(Ok(()), Err)
     }
 }

@@ -9,7 +9,6 @@ use futures::{TryStreamExt, stream};
 use hostd_api::chart::HistoryQuery;
 use hostd_api::report::{ReportRequest, ReportView, WarehouseRequest, WarehouseStatus};
 use serde::Deserialize;
-use sqlx::query_as;
 use statemachine::Seq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
@@ -19,6 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::database::Database;
 use crate::follow::now_ms;
+use crate::report::Period;
 use crate::report::queue::ReportQueue;
 
 const CONNECTIONS_MAX: usize = 64;
@@ -86,8 +86,8 @@ impl Server<'_> {
                 let _slot = timeout(REQUEST_TIMEOUT, self.chart_slot.lock()).await?;
                 serde_json::to_vec(&timeout(REQUEST_TIMEOUT, self.database.chart(query, now_ms())).await??)?
             }
-            Request::Warehouse(WarehouseRequest::Status { min_seq }) => {
-                serde_json::to_vec(&timeout(REQUEST_TIMEOUT, self.status(min_seq)).await??)?
+            Request::Warehouse(WarehouseRequest::Status { min_seq, from_ms, to_ms }) => {
+                serde_json::to_vec(&timeout(REQUEST_TIMEOUT, self.status(min_seq, Period { from_ms, to_ms })).await??)?
             }
             Request::Warehouse(WarehouseRequest::Report(request)) => {
                 let worker = self.worker.context("this server has no report worker")?;
@@ -98,19 +98,12 @@ impl Server<'_> {
         send(hostd, &response).await
     }
 
-    async fn status(&self, min_seq: Seq) -> anyhow::Result<WarehouseStatus> {
-        let position = "SELECT COALESCE((SELECT MAX(seq) FROM event), 0), COALESCE((SELECT MAX(upto_seq) FROM gap), 0), \
-             COALESCE((SELECT MAX(at_ms) FROM host_minute WHERE ms > 0), (SELECT at_ms FROM event ORDER BY seq LIMIT 1), 0)";
+    async fn status(&self, min_seq: Seq, period: Period) -> anyhow::Result<WarehouseStatus> {
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-        loop {
-            let (event, gap, until_ms): (i64, i64, i64) = query_as(position).fetch_one(self.database.pool()).await?;
-            let seq = Seq(event.max(gap).unsigned_abs());
-            if seq >= min_seq || Instant::now() >= deadline {
-                let site = self.database.site().await?;
-                return Ok(WarehouseStatus { site, seq, statistics_until_ms: until_ms.unsigned_abs() });
-            }
+        while self.database.stored_seq().await? < min_seq && Instant::now() < deadline {
             tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
         }
+        self.database.status(period, now_ms()).await
     }
 }
 

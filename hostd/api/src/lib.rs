@@ -18,7 +18,7 @@
 //! - [`support`]: host diagnostics.
 //! - [`sample`]: host measurements; [`usage`]: rates between two samples; [`chart`]: time series of those rates.
 //! - [`event`]: the event stream; [`cursor`]: a position in it; [`webhook`]: its receivers; [`describe`]: its sentences.
-//! - [`report`]: reports from the data warehouse.
+//! - [`report`]: reports from the data warehouse; [`warehouse`]: the hosts that have one.
 //! - [`rows`]: live table rows for user interfaces.
 //! - [`session`]: browser sessions; [`users`]: users, roles and directories.
 //! - [`token_text`] and [`secret`]: the text format of tokens, and wrappers that keep secrets out of logs.
@@ -94,6 +94,7 @@ pub mod users;
 pub mod uuids;
 pub mod vm;
 pub mod vm_details;
+pub mod warehouse;
 pub mod webhook;
 pub mod write;
 

@@ -117,8 +117,8 @@ pub struct ReportLag {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WarehouseRequest {
-    /// Returns the [`WarehouseStatus`], after waiting briefly for this seq.
-    Status { min_seq: Seq },
+    /// Returns the [`WarehouseStatus`] for a period, after waiting briefly for this seq.
+    Status { min_seq: Seq, from_ms: i64, to_ms: i64 },
     /// Returns a `Result<ReportView, Problem>`.
     Report(ReportRequest),
 }
@@ -144,30 +144,53 @@ impl ReportRequest {
     pub const RESPONSE_MAX_BYTES: usize = 15 << 20;
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WarehouseStatus {
     pub site: Option<SiteId>,
     /// The last stored batch.
     pub seq: Seq,
     /// The end of the last measured minute, or else the time of the first event.
     pub statistics_until_ms: u64,
+    /// The parts of the period for which the events or all samples expired before `dwhd` read them.
+    pub missing_ms: u64,
+    /// The end of the last such part.
+    pub missing_until_ms: u64,
+    /// `dwhd` has read the stored samples of only some hosts since it started.
+    pub is_catching_up: bool,
 }
 
 impl WarehouseStatus {
     /// For a report that ends at `to_ms`, on a site whose log ends at `head`.
     pub fn lag(&self, head: Seq, to_ms: u64) -> Option<ReportLag> {
         let missing_commits = head.0.saturating_sub(self.seq.0);
-        let is_stale = to_ms.saturating_sub(self.statistics_until_ms) > STATISTICS_DELAY_MAX_MS;
-        let statistics_until = is_stale.then(|| time::of_ms(self.statistics_until_ms));
-        let missing = match missing_commits {
-            0 => format!("usage statistics since {:.0}", statistics_until?),
-            _ => "the latest events".to_owned(),
+        let statistics_until = (self.stale_ms(to_ms) > 0).then(|| time::of_ms(self.statistics_until_ms));
+        let recent = match statistics_until {
+            _ if missing_commits > 0 => Some("the latest events".to_owned()),
+            Some(until) => Some(format!("usage statistics since {until:.0}")),
+            None => self.is_catching_up.then(|| "the samples of every host yet".to_owned()),
         };
-        let message = format!(
-            "the report may be incomplete, because the data warehouse has not recorded {missing}; if this persists, \
-             see `journalctl -u dwhd` on the hosts"
-        );
-        Some(ReportLag { missing_commits, statistics_until, message })
+        let recent = recent
+            .map(|what| format!("has not recorded {what}; if this persists, see `journalctl -u dwhd` on the hosts"));
+        let old = (self.missing_ms > 0).then(|| {
+            format!(
+                "lacks a part of the history before {:.0}; choose a later period, or copy the database of a host that \
+                 has it",
+                time::of_ms(self.missing_until_ms)
+            )
+        });
+        let causes: Vec<String> = recent.into_iter().chain(old).collect();
+        let message = format!("the report may be incomplete, because the data warehouse {}", causes.join("; it also "));
+        (!causes.is_empty()).then_some(ReportLag { missing_commits, statistics_until, message })
+    }
+
+    /// Orders warehouses for a report: the one with the lowest value has the most of its period.
+    pub fn shortfall(&self, head: Seq, to_ms: u64) -> impl Ord + use<> {
+        let missing_commits = head.0.saturating_sub(self.seq.0);
+        (missing_commits, self.missing_ms.saturating_add(self.stale_ms(to_ms)), self.is_catching_up)
+    }
+
+    fn stale_ms(&self, to_ms: u64) -> u64 {
+        to_ms.saturating_sub(self.statistics_until_ms).saturating_sub(STATISTICS_DELAY_MAX_MS)
     }
 }
 
@@ -239,9 +262,22 @@ mod tests {
 
     #[test]
     fn a_warehouse_lags_without_the_last_commit_or_recent_statistics() {
-        let status = WarehouseStatus { site: None, seq: Seq(7), statistics_until_ms: 60_000 };
+        let status = WarehouseStatus { seq: Seq(7), statistics_until_ms: 60_000, ..WarehouseStatus::default() };
         assert_eq!(status.lag(Seq(7), 180_000), None);
         assert_eq!(status.lag(Seq(9), 180_000).unwrap().missing_commits, 2);
         assert!(status.lag(Seq(7), 3_600_000).unwrap().message.contains("statistics since 1970-01-01T00:01:00Z"));
+    }
+
+    #[test]
+    fn a_partial_warehouse_is_reported_and_ranks_by_the_time_that_it_lacks() {
+        let (head, now_ms) = (Seq(7), 100 * 3_600_000);
+        let complete = WarehouseStatus { seq: head, statistics_until_ms: now_ms, ..WarehouseStatus::default() };
+        let starting = WarehouseStatus { is_catching_up: true, ..complete };
+        let stale = WarehouseStatus { statistics_until_ms: now_ms - 3_600_000, ..complete };
+        let new = WarehouseStatus { missing_ms: 72 * 3_600_000, missing_until_ms: 72 * 3_600_000, ..complete };
+        assert!(new.lag(head, now_ms).unwrap().message.contains("history before 1970-01-04T00:00:00Z"));
+        assert!(starting.lag(head, now_ms).unwrap().message.contains("the samples of every host"));
+        let ranks = [complete, starting, stale, new].map(|it| it.shortfall(head, now_ms));
+        assert!(ranks.is_sorted_by(|better, worse| better < worse));
     }
 }

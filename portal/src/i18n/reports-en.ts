@@ -29,8 +29,8 @@ export const reportsInEnglish = {
   show: "Show",
   download: "Download CSV",
   highest: (title: string, count: number) => `${title} (highest ${count})`,
-  noWarehouse: "Trends and reports need the data warehouse. Check its service on the hosts: `systemctl status dwhd`",
-  behind: "The data warehouse is behind, so recent data is missing.",
+  noWarehouse: "Trends and reports need the data warehouse. Check `systemctl status dwhd` on the hosts of `quorate site history`.",
+  behind: "The data warehouse lacks a part of this period.",
   statisticsUntil: (time: string) => `Its measurements end at ${time}.`,
   seconds: " s",
   timeUnits: [

@@ -31,8 +31,9 @@ export const reportsInKorean: typeof reportsInEnglish = {
   show: "표시",
   download: "CSV 다운로드",
   highest: (title, count) => `${title} (상위 ${count}개)`,
-  noWarehouse: "추세와 보고서에는 데이터 웨어하우스가 필요합니다. 호스트에서 서비스를 확인하십시오: `systemctl status dwhd`",
-  behind: "데이터 웨어하우스가 뒤처져 최근 데이터가 누락되었습니다.",
+  noWarehouse:
+    "추세와 보고서에는 데이터 웨어하우스가 필요합니다. `quorate site history`에 표시된 호스트에서 확인하십시오: `systemctl status dwhd`",
+  behind: "데이터 웨어하우스에 이 기간의 일부 데이터가 없습니다.",
   statisticsUntil: (time) => `측정값은 ${time}까지 있습니다.`,
   seconds: "초",
   timeUnits: [

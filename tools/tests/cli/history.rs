@@ -1,6 +1,7 @@
 //! `quorate report` on every host, against the test's own record of what it did to the site.
 //! This short script has no guests; `long` has the full one.
 
+mod elected;
 mod latest_views;
 mod long;
 #[path = "../../../dwh/tests/warehouse/postgres.rs"]

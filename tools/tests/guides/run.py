@@ -426,6 +426,7 @@ def history(g: Guide) -> None:
     g.run("report uptime", "web1")
     g.run("report capacity", "CAPACITY")
     g.run("dwhd query", r"web1.*Down")
+    g.run("site history", r"yes +unavailable")
     g.run("token create")
     g.sh(f"dwhd {g.credentials('history.token')} catchup")
     g.run('dwhd query "VACUUM')

@@ -1,6 +1,8 @@
 //! Reports, and charts that span more than a day. `dwhd` serves them on a Unix socket next to its host's hostd socket,
-//! and other hosts find that host by querying all hosts.
+//! and other hosts query the history hosts for it (ADR 87).
 
+use std::collections::BTreeMap;
+use std::future::ready;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,14 +13,17 @@ use bytes::Bytes;
 use consensus::node::PeerHandler;
 use consensus::transport::{PeerKind, RequestRejection};
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use hostd_api::Problem;
 use hostd_api::chart::{Chart, HistoryQuery};
 use hostd_api::problem::Code;
-use hostd_api::report::{ReportLag, ReportRequest, ReportView, WarehouseRequest, WarehouseStatus};
+use hostd_api::report::{ReportRequest, ReportView, WarehouseRequest, WarehouseStatus};
+use hostd_api::warehouse::{WarehouseElection, WarehouseState, WarehouseView, history_hosts};
 use hostd_node::work_limit::WorkLimit;
-use statemachine::HostId;
+use serde::de::DeserializeOwned;
 use statemachine::state::Liveness;
+use statemachine::{HostId, Seq, State};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
@@ -30,6 +35,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_TIMEOUT: Duration = ReportRequest::TIMEOUT.saturating_add(Duration::from_secs(2));
 const RESPONSE_MAX_BYTES: u64 = ReportRequest::RESPONSE_MAX_BYTES as u64;
 const PARALLEL_HOSTS_MAX: usize = 16;
+/// The last round of a search, after this host, the one that responded last, and the elected ones.
+const OTHER_HOSTS: usize = 3;
+const NO_DWHD: &str = "dwhd does not respond, or is of release 0.3 or older; see `systemctl status dwhd` on this host";
+const NO_HOST: &str = "the host is unreachable; start it, or remove it so that another host is elected";
 /// Limits concurrent queries, because `dwhd` handles them sequentially and they share the transport with heartbeats.
 static QUERY_SLOTS: WorkLimit = WorkLimit::new("queries to the data warehouse", 8, Duration::ZERO);
 
@@ -37,82 +46,135 @@ static QUERY_SLOTS: WorkLimit = WorkLimit::new("queries to the data warehouse", 
 #[derive(Default)]
 pub struct Warehouse(AtomicU64);
 
+/// What a report or a chart needs from a warehouse.
+#[derive(Clone, Copy)]
+struct Requirement {
+    min_seq: Seq,
+    from_ms: i64,
+    to_ms: i64,
+}
+
 impl Warehouse {
     pub async fn chart(&self, member: &Member, query: HistoryQuery) -> Result<Chart, Problem> {
         let _slot = QUERY_SLOTS.acquire().await?;
+        let to_ms = member.now_ms() as i64;
+        let needed = Requirement { min_seq: Seq(0), from_ms: to_ms - i64::from(query.minutes) * 60_000, to_ms };
+        let best = self.most_complete(member, needed).await.map(|(host, _)| host);
         let query = Bytes::from(serde_json::json!(query).to_string());
-        let last = HostId(self.0.load(Ordering::Relaxed));
-        let fold = member.fold();
-        let alive = fold.state.hosts.iter().filter(|(_, host)| host.liveness == Liveness::Alive).map(|(id, _)| *id);
-        let (first, others): (Vec<HostId>, Vec<HostId>) = alive.partition(|host| *host == last);
-        for hosts in [first, others] {
-            let calls = futures::stream::iter(hosts).map(|host| {
-                member.node().peer_call(host, kind::HISTORY, query.clone(), RESPONSE_TIMEOUT).map(move |it| (host, it))
-            });
-            let mut responses = calls.buffer_unordered(PARALLEL_HOSTS_MAX);
-            while let Some((host, response)) = responses.next().await {
-                if let Some(chart) = response.ok().and_then(|json| serde_json::from_slice(&json).ok()) {
-                    self.0.store(host.0, Ordering::Relaxed);
-                    return Ok(chart);
-                }
+        // A `dwhd` of release 0.3 serves charts, but has no status.
+        for hosts in [Vec::from_iter(best), candidates(&member.fold().state, member.own())] {
+            if let Some((host, chart)) = responses(member, hosts, query.clone()).next().await {
+                self.0.store(host.0, Ordering::Relaxed);
+                return Ok(chart);
             }
         }
-        Err(unavailable("hosts store only one day of samples, and no host has a responding data warehouse"))
+        Err(unavailable(member, "hosts store only one day of samples, and no host has a responding data warehouse"))
     }
 
     /// The caller limits the number of concurrent reports.
     pub async fn report(&self, member: &Member, request: ReportRequest) -> Result<ReportView, Problem> {
-        let found = self.most_current(member, request.to_ms.unsigned_abs()).await;
-        let (host, lag) = found
-            .ok_or_else(|| unavailable("cannot create the report, because no host has a responding data warehouse"))?;
+        let needed = Requirement { min_seq: member.fold().head.seq, from_ms: request.from_ms, to_ms: request.to_ms };
+        let (host, status) = self.most_complete(member, needed).await.ok_or_else(|| {
+            unavailable(member, "cannot create the report, because no host has a responding data warehouse")
+        })?;
         self.0.store(host.0, Ordering::Relaxed);
         let request = Bytes::from(serde_json::json!(WarehouseRequest::Report(request)).to_string());
         let response = member.node().peer_call(host, kind::HISTORY, request, REPORT_TIMEOUT).await;
         let result = response.ok().and_then(|json| serde_json::from_slice::<Result<ReportView, Problem>>(&json).ok());
-        let report = result.ok_or_else(|| unavailable("the data warehouse stopped responding during the report"))??;
-        Ok(ReportView { lag, ..report })
+        let report =
+            result.ok_or_else(|| unavailable(member, "the data warehouse stopped responding during the report"))??;
+        Ok(ReportView { lag: status.lag(needed.min_seq, needed.to_ms.unsigned_abs()), ..report })
     }
 
-    /// The first host whose warehouse is up to date, or else the one that lags least. A report is too expensive to
-    /// request from all hosts, and a witness is not trusted.
-    async fn most_current(&self, member: &Member, to_ms: u64) -> Option<(HostId, Option<ReportLag>)> {
+    /// The history hosts, and all other hosts whose warehouse responds.
+    pub async fn list(&self, member: &Member) -> Result<Vec<WarehouseView>, Problem> {
+        let _slot = QUERY_SLOTS.acquire().await?;
+        let (fold, now_ms) = (member.fold(), member.now_ms());
+        let needed = Requirement { min_seq: fold.head.seq, from_ms: 0, to_ms: now_ms as i64 };
+        let found: BTreeMap<HostId, WarehouseStatus> =
+            statuses(member, candidates(&fold.state, member.own()), needed).collect().await;
+        let elected = history_hosts(&fold.state);
+        let listed = fold.state.hosts.iter().filter(|(id, _)| elected.contains(id) || found.contains_key(*id));
+        let views = listed.map(|(id, host)| {
+            let (state, message) = match found.get(id).map(|status| status.lag(needed.min_seq, now_ms)) {
+                Some(None) => (WarehouseState::Complete, None),
+                Some(Some(lag)) => (WarehouseState::Incomplete, Some(lag.message)),
+                None if host.liveness == Liveness::Alive => (WarehouseState::Unavailable, Some(NO_DWHD.to_owned())),
+                None => (WarehouseState::Unavailable, Some(NO_HOST.to_owned())),
+            };
+            WarehouseView { host: *id, host_name: host.name.clone(), elected: elected.contains(id), state, message }
+        });
+        Ok(views.collect())
+    }
+
+    /// The first host whose warehouse has the whole period, or else the one that lacks least. All hosts are queried
+    /// only as a last resort, because an administrator may have configured a `dwhd` on any of them.
+    async fn most_complete(&self, member: &Member, needed: Requirement) -> Option<(HostId, WarehouseStatus)> {
         let (fold, own, last) = (member.fold(), member.own(), HostId(self.0.load(Ordering::Relaxed)));
-        let request = Bytes::from(serde_json::json!(WarehouseRequest::Status { min_seq: fold.head.seq }).to_string());
-        let (previous, others): (Vec<HostId>, Vec<HostId>) = fold
-            .state
-            .hosts
-            .iter()
-            .filter(|(id, host)| **id != own && host.liveness == Liveness::Alive && !fold.state.is_witness(**id))
-            .map(|(id, _)| *id)
-            .partition(|id| *id == last);
-        let mut lagging = Vec::new();
-        for hosts in [vec![own], previous, others] {
-            let calls = futures::stream::iter(hosts).map(|host| {
-                member
-                    .node()
-                    .peer_call(host, kind::HISTORY, request.clone(), RESPONSE_TIMEOUT)
-                    .map(move |it| (host, it))
-            });
-            let mut responses = calls.buffer_unordered(PARALLEL_HOSTS_MAX);
-            while lagging.len() < PARALLEL_HOSTS_MAX
-                && let Some((host, response)) = responses.next().await
+        let (elected, to_ms) = (history_hosts(&fold.state), needed.to_ms.unsigned_abs());
+        let mut rounds: [Vec<HostId>; OTHER_HOSTS + 1] = Default::default();
+        for host in candidates(&fold.state, own) {
+            let round = [host == own, host == last, elected.contains(&host)].iter().position(|applies| *applies);
+            rounds[round.unwrap_or(OTHER_HOSTS)].push(host);
+        }
+        let mut incomplete: Vec<(HostId, WarehouseStatus)> = Vec::new();
+        for (round, hosts) in rounds.into_iter().enumerate() {
+            // Every warehouse stores the last commit a few seconds late, which is no reason to query the whole site.
+            if round == OTHER_HOSTS && incomplete.iter().any(|(_, status)| status.lag(status.seq, to_ms).is_none()) {
+                break;
+            }
+            let mut statuses = statuses(member, hosts, needed);
+            while incomplete.len() < PARALLEL_HOSTS_MAX
+                && let Some((host, status)) = statuses.next().await
             {
-                let status = response.ok().and_then(|json| serde_json::from_slice::<WarehouseStatus>(&json).ok());
-                // A host that has left another site may still have its database.
-                let Some(status) = status.filter(|it| it.site == Some(fold.state.site_id())) else { continue };
-                match status.lag(fold.head.seq, to_ms) {
-                    None => return Some((host, None)),
-                    lag => lagging.push((status, host, lag)),
+                if status.lag(needed.min_seq, to_ms).is_none() {
+                    return Some((host, status));
                 }
+                incomplete.push((host, status));
             }
         }
-        lagging.into_iter().max_by_key(|(it, ..)| (it.seq, it.statistics_until_ms)).map(|(_, host, lag)| (host, lag))
+        incomplete.into_iter().min_by_key(|(_, status)| status.shortfall(needed.min_seq, to_ms))
     }
 }
 
-fn unavailable(why: &str) -> Problem {
-    Problem::new(Code::NoWarehouse, why)
-        .action("dwhd starts with hostd unless it is masked or uses PostgreSQL: see `systemctl status dwhd`")
+/// This host and the others that are alive. A witness is not trusted.
+fn candidates(state: &State, own: HostId) -> Vec<HostId> {
+    let usable =
+        state.hosts.iter().filter(|(id, it)| **id == own || it.liveness == Liveness::Alive && !it.is_witness());
+    usable.map(|(id, _)| *id).collect()
+}
+
+fn statuses(member: &Member, hosts: Vec<HostId>, needed: Requirement) -> BoxStream<'_, (HostId, WarehouseStatus)> {
+    let (site, Requirement { min_seq, from_ms, to_ms }) = (member.fold().state.site_id(), needed);
+    let request = serde_json::json!(WarehouseRequest::Status { min_seq, from_ms, to_ms }).to_string();
+    // A host that has left another site may still have its database.
+    responses::<WarehouseStatus>(member, hosts, request.into())
+        .filter(move |(_, status)| ready(status.site == Some(site)))
+        .boxed()
+}
+
+/// The valid responses to `request`, in the order of their arrival.
+fn responses<T>(member: &Member, hosts: Vec<HostId>, request: Bytes) -> BoxStream<'_, (HostId, T)>
+where
+    T: DeserializeOwned + Send + 'static,
+{
+    let calls = futures::stream::iter(hosts).map(move |host| {
+        let request = request.clone();
+        async move {
+            let json = member.node().peer_call(host, kind::HISTORY, request, RESPONSE_TIMEOUT).await.ok()?;
+            Some((host, serde_json::from_slice::<T>(&json).ok()?))
+        }
+    });
+    calls.buffer_unordered(PARALLEL_HOSTS_MAX).filter_map(ready).boxed()
+}
+
+fn unavailable(member: &Member, why: &str) -> Problem {
+    let hosts = WarehouseElection::of(&member.fold().state, member.own()).history_hosts.join(", ");
+    // An older dwhd closes the connection, which looks the same as a failure.
+    Problem::new(Code::NoWarehouse, why).action(format!(
+        "see `systemctl status dwhd` on the history hosts ({hosts}), or on the host that writes to PostgreSQL; upgrade \
+         and restart a dwhd of release 0.3 or older"
+    ))
 }
 
 /// Forwards a query to the `dwhd` at this socket.

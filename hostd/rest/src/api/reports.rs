@@ -1,8 +1,9 @@
-//! `/v1/reports`.
+//! `/v1/reports` and `/v1/warehouses`.
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use hostd_api::report::{LAG_HEADER, ReportQuery, ReportView};
+use hostd_api::warehouse::{WarehouseElection, WarehouseView};
 
 use super::route::routes;
 use crate::operations::reports;
@@ -26,6 +27,16 @@ routes! {
     }
     csv(reader, report: Path(NAMES), query: Query<ReportQuery>) -> Content("text/csv")
         => download(&report, reports::show(&reader, &report, query).await?);
+
+    /// The hosts that keep the history, with the state of each data warehouse. Queries every host.
+    GET "/v1/warehouses" [Read]
+    warehouses(reader) -> List<WarehouseView>
+        => reports::warehouses(&reader).await?;
+
+    /// Whether this host is elected to keep the history. Its `dwhd` polls this.
+    GET "/v1/warehouses/local" [Read]
+    warehouse_election(reader) -> WarehouseElection
+        => reports::election(&reader);
 }
 
 fn download(name: &str, report: ReportView) -> Response {

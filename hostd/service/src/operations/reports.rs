@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use hostd_api::Problem;
 use hostd_api::problem::Code;
+use hostd_api::read::List;
 use hostd_api::report::{ReportKind, ReportQuery, ReportRequest, ReportView};
+use hostd_api::warehouse::{WarehouseElection, WarehouseView};
 use statemachine::ProjectId;
 use statemachine::state::UserRole;
 
@@ -46,13 +48,19 @@ pub async fn show(reader: &Reader, name: &str, query: ReportQuery) -> Result<Rep
     let slots = if projects.is_some() { &PROJECT_REPORTS } else { &SITE_REPORTS };
     let _slot = slots.acquire().await?;
     let count = query.count.unwrap_or(ReportRequest::DEFAULT_COUNT);
-    let report = reader.host.warehouse.report(member, ReportRequest { kind, from_ms, to_ms, count, projects }).await;
-    // An older dwhd closes the connection, which looks the same as a failure.
-    report.map_err(|problem| match problem.is(Code::NoWarehouse) {
-        true => problem
-            .action("see `systemctl status dwhd` on the hosts; upgrade and restart a dwhd of release 0.3 or older"),
-        false => problem,
-    })
+    reader.host.warehouse.report(member, ReportRequest { kind, from_ms, to_ms, count, projects }).await
+}
+
+pub async fn warehouses(reader: &Reader) -> Result<List<WarehouseView>, Problem> {
+    deny_on_witness(&reader.host)?;
+    let member = &reader.host.member;
+    let applied_seq = member.fold().head.seq;
+    Ok(List { applied_seq, items: reader.host.warehouse.list(member).await? })
+}
+
+pub fn election(reader: &Reader) -> WarehouseElection {
+    let member = &reader.host.member;
+    WarehouseElection::of(&member.fold().state, member.own())
 }
 
 /// One slot for the reports of the same projects, so that one tenant cannot take all of [`PROJECT_REPORTS`].

@@ -40,6 +40,8 @@
     ("/v1/storage-roles", round_trip::<List<StorageRoleView>>),
     ("/v1/users", round_trip::<List<UserView>>),
     ("/v1/projects", round_trip::<List<ProjectView>>),
+    ("/v1/warehouses", round_trip::<List<WarehouseView>>),
+    ("/v1/warehouses/local", round_trip::<WarehouseElection>),
     ("/v1/session", round_trip::<SessionView>),
     ("/v1/session/totp", round_trip::<TotpStatus>),
     ("/v1/session/ways", round_trip::<SignInMethods>),

@@ -26,3 +26,13 @@ operation! {
     /// The number of VMs in `top`. Default: 10.
     count: u32,
 }
+operation! {
+    /// The hosts that keep the history, with the state of each data warehouse. Queries every host.
+    WarehousesOperation: GET "/v1/warehouses";
+    warehouses() -> List<WarehouseView>;
+}
+operation! {
+    /// Whether this host is elected to keep the history. Its `dwhd` polls this.
+    WarehousesLocalElectionOperation: GET "/v1/warehouses/local";
+    warehouses_local_election() -> WarehouseElection;
+}

@@ -38,3 +38,27 @@ object! {
     /// Null if the data warehouse is up to date.
     lag: nullable ReportLag,
 }
+object! {
+    /// Whether a `dwhd` with default settings records on the host that responds.
+    WarehouseElection;
+    records_here: required bool,
+    /// The names of the elected hosts.
+    history_hosts: required Vec<String>,
+}
+enumeration! {
+    WarehouseState: External;
+    Complete = "complete",
+    Incomplete = "incomplete",
+    Unavailable = "unavailable",
+}
+object! {
+    /// The data warehouse of a history host, or of another host on which `dwhd` responds.
+    WarehouseView;
+    host: required u64,
+    host_name: required String,
+    /// Whether the site has elected this host to keep the history.
+    elected: required bool,
+    state: required WarehouseState,
+    /// The cause and the next step. Null if the state is `complete`.
+    message: nullable String,
+}

@@ -267,7 +267,7 @@ pub enum Command {
     /// Report uptime, usage, capacity and changes
     ///
     /// The reports are `uptime`, `hosts`, `capacity`, `storage`, `usage`, `top`, `changes`, `backups` and `projects`.
-    /// With --server, --context or --project, or without a local data warehouse, the command uses the API.
+    /// With --server, --context or --project, or without a complete local data warehouse, the command uses the API.
     #[command(
         disable_help_flag = true,
         after_help = "Examples:

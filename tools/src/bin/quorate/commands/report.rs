@@ -1,14 +1,15 @@
 //! `quorate report`. On a host it runs `dwhd report`, which needs no running service and has no size limit. It uses
-//! the API for `--server`, `--context` or a project, and where there is no local warehouse.
+//! the API for `--server`, `--context` or a project, and where the local warehouse is absent or incomplete.
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::process::Command;
 
 use clap::parser::ValueSource;
 use clap::{Parser, ValueEnum};
 use hostd_api::report::{ReportKind, ReportQuery, ReportView};
 use hostd_client::report::{ReportArgs, missing_rows_note, table_rows};
-use tools::client::Client;
+use tools::client::{Client, ClientError, Options};
 
 use super::login;
 use crate::args::Format;
@@ -21,7 +22,7 @@ const CONNECTION_OPTIONS: [&str; 6] = ["--server", "--socket", "--ca", "--token-
 /// Report uptime, usage, capacity and changes
 #[derive(Parser)]
 #[command(bin_name = "quorate report", no_binary_name = true, max_term_width = 110)]
-#[command(after_help = "With --server, --context or --project, or without a local data warehouse, it uses the API.
+#[command(after_help = "With --server, --context or --project, or without a complete local warehouse, it uses the API.
 
 Examples:
   quorate report uptime --from 30d
@@ -78,14 +79,14 @@ pub async fn run(words: &[OsString]) -> Result<(), Failure> {
                 "--project conflicts with --database, also as QUORATE_PROJECT and QUORATE_DATABASE; specify only one";
             return Err(Failure::Usage(why.to_owned()));
         }
-        return output::print(&from_dwhd(&args, database.as_deref(), format)?);
+        return output::print(&from_dwhd(&args, database.as_deref(), format, &[])?);
     }
     login::apply_context(&mut cli, &matches)?;
     let has_server = !cli.connection.server.is_empty();
     let requires_api = cli.project.is_some() || selects_site && has_server;
     if !requires_api {
         // Scripts for release 0.3 read the local warehouse regardless of the current context and the environment.
-        match from_dwhd(&args, None, format) {
+        match from_own_site(&cli.connection.socket, &args, format).await {
             Err(_) if has_server => {
                 let servers = cli.connection.server.join(", ");
                 output::warn(&format!("using {servers}, because this machine has no readable data warehouse"));
@@ -98,10 +99,26 @@ pub async fn run(words: &[OsString]) -> Result<(), Failure> {
         }
     }
     let client = Client::new(&cli.connection.options().map_err(Failure::Usage)?)?.in_project(cli.project.as_deref());
-    print_from_api(&client, &args, format).await
+    output::print(&from_api(&client, &args, format).await?)
 }
 
-async fn print_from_api(client: &Client, args: &ReportArgs, format: ReportFormat) -> Result<(), Failure> {
+/// A complete local warehouse, or else the best one that this host's hostd finds, or else the incomplete local one.
+async fn from_own_site(socket: &Path, args: &ReportArgs, format: ReportFormat) -> Result<String, Failure> {
+    if let Ok(text) = from_dwhd(args, None, format, &["--if-complete"]) {
+        return Ok(text);
+    }
+    if !socket.exists() {
+        return from_dwhd(args, None, format, &[]);
+    }
+    let client = Client::new(&Options::Socket(socket.to_owned()))?;
+    from_api(&client, args, format).await.or_else(|api_error| {
+        // A hostd of release 0.3 has no reports.
+        let names_cause = matches!(&api_error, Failure::Client(it @ ClientError::Problem(_)) if !it.is_not_found());
+        from_dwhd(args, None, format, &[]).map_err(|local_error| if names_cause { api_error } else { local_error })
+    })
+}
+
+async fn from_api(client: &Client, args: &ReportArgs, format: ReportFormat) -> Result<String, Failure> {
     let query = ReportQuery { from: Some(args.from), to: args.to, count: Some(args.count) };
     let report: ReportView = client.get(&["v1", "reports", &args.about], &query).await?;
     if let Some(lag) = &report.lag {
@@ -110,7 +127,7 @@ async fn print_from_api(client: &Client, args: &ReportArgs, format: ReportFormat
     if let Some(note) = missing_rows_note(&report).filter(|_| format == ReportFormat::Table) {
         output::warn(note);
     }
-    output::print(&match format {
+    Ok(match format {
         ReportFormat::Table => table(&report),
         ReportFormat::Csv => report.csv(),
         ReportFormat::Json => output::document(Format::Json, &report.rows)?,
@@ -146,13 +163,18 @@ fn table(report: &ReportView) -> String {
 }
 
 /// Prefers the `dwhd` next to this binary.
-fn from_dwhd(args: &ReportArgs, database: Option<&str>, format: ReportFormat) -> Result<String, Failure> {
+fn from_dwhd(
+    args: &ReportArgs,
+    database: Option<&str>,
+    format: ReportFormat,
+    flags: &[&str],
+) -> Result<String, Failure> {
     let beside = std::env::current_exe().ok().map(|own| own.with_file_name("dwhd")).filter(|path| path.exists());
     let program = beside.unwrap_or_else(|| "dwhd".into());
     let mut dwhd = Command::new(&program);
     dwhd.arg("report").arg(&args.about).args([format!("--from={}", args.from), format!("--count={}", args.count)]);
     dwhd.args(args.to.map(|to| format!("--to={to}"))).envs(database.map(|url| ("QUORATE_DATABASE", url)));
-    dwhd.arg(match format {
+    dwhd.args(flags).arg(match format {
         ReportFormat::Table => "--output=table",
         ReportFormat::Csv => "--output=csv",
         ReportFormat::Json | ReportFormat::Yaml => "--output=json",

@@ -29,6 +29,7 @@ mod table;
 mod tasks;
 mod users;
 mod vms;
+mod warehouses;
 mod why;
 mod yaml;
 
