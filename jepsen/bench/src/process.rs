@@ -34,6 +34,11 @@ pub fn resident_mib(process: u32) -> Option<f64> {
     memory_mib(process, "VmRSS:")
 }
 
+/// CPU time of the calling thread.
+pub fn thread_cpu_time() -> anyhow::Result<std::time::Duration> {
+    Ok(nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now()?.into())
+}
+
 /// Peak resident memory of a process.
 pub fn peak_mib(process: u32) -> Option<f64> {
     memory_mib(process, "VmHWM:")

@@ -2,9 +2,10 @@
 //! it would take longer than the hosts.
 
 use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use jepsen_bench::process::thread_cpu_time;
 use statemachine::HostId;
 use statemachine::command::{Actor, Command, HostCandidate, HostChange, Request};
 use statemachine::state::{Fingerprint, Liveness, TokenPurpose};
@@ -25,7 +26,7 @@ const SETTLE_MS: u64 = 3_000;
 pub(crate) struct LeaderWork {
     pub traffic: Traffic,
     pub commits: u64,
-    /// The real time that its steps took.
+    /// The CPU time of its steps, including the constant cost of entering its runtime.
     pub busy: Duration,
 }
 
@@ -121,16 +122,16 @@ impl World {
         Ok(())
     }
 
-    /// Returns the real time that the step of `timed` took.
+    /// Returns the CPU time of the step of `timed`.
     fn step_unchecked(&mut self, timed: HostId) -> anyhow::Result<Duration> {
         self.now_ms += STEP_MS;
         self.network.deliver(self.now_ms);
         let mut took = Duration::ZERO;
         for host in self.hosts.values_mut() {
-            let began = Instant::now();
+            let began = (host.id == timed).then(thread_cpu_time).transpose()?;
             host.run(self.now_ms);
-            if host.id == timed {
-                took = began.elapsed();
+            if let Some(began) = began {
+                took = thread_cpu_time()? - began;
             }
             if let Some(why) = host.process.as_ref().and_then(|process| process.ending.why()) {
                 anyhow::bail!("hostd has exited on host {}: {why}", host.id);
