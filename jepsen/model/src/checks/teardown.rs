@@ -157,6 +157,8 @@ fn is_permanent(entry: &StateEntry) -> bool {
     use StateEntry::*;
     match entry {
         Site(_) | Leader(..) | Disarmed(..) | LastVni(..) | DataCenter(..) => true,
+        // A setting of the site, and its confirmations by the remaining hosts.
+        FailoverSetting(..) | FailoverConfirmation(..) => true,
         // Of the remaining clusters.
         Cluster(..) | ClusterOptions(..) | ClusterSettings(..) | MigrationPolicy(..) | MemoryPolicy(..) | Quota(..)
         | MacPool(..) | NetworkRole(..) => true,
