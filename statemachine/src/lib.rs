@@ -18,6 +18,7 @@
 //! - [`names`]: naming rules for hosts, VMs and devices.
 //! - [`fencing`]: the evidence that an unreachable host runs no guests, and the obstacles to getting it.
 //! - [`evacuation`]: how guests leave a host in maintenance, and what blocks them.
+//! - [`migration_slots`]: the limits on concurrent migrations.
 //! - [`storage`]: domains, disks, snapshots, templates, and storage jobs.
 //! - [`backup`]: repositories, backup schedules, and backup tasks.
 //! - [`network`]: guest networks, addresses, and the entries that each host programs for them.
@@ -48,6 +49,7 @@ pub mod first_boot;
 pub mod fold;
 pub mod ids;
 pub mod invariants;
+pub mod migration_slots;
 pub mod mutant;
 pub mod names;
 pub mod network;

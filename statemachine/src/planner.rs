@@ -14,6 +14,13 @@ use crate::{upgrade, view};
 
 /// Commands that are due when `leader` leads.
 pub fn due(state: &State, leader: HostId) -> Vec<Command> {
+    let mut due = site_commands(state, leader);
+    due.extend(placements(state));
+    due
+}
+
+/// The due commands that place no VM, and so wait for no preflight check.
+pub fn site_commands(state: &State, leader: HostId) -> Vec<Command> {
     feature_level(state)
         .into_iter()
         .chain(leader_change(state, leader))
@@ -21,7 +28,6 @@ pub fn due(state: &State, leader: HostId) -> Vec<Command> {
         .chain(state.next_api_holder(leader).map(|host| InboundCommand::ApiAssign { host }.into()))
         .chain(upgrade::next(state, leader).map(|host| Command::HostUpgrade { host }))
         .chain(spm_grants(state, leader))
-        .chain(placements(state))
         .collect()
 }
 
@@ -47,7 +53,7 @@ fn leader_change(state: &State, leader: HostId) -> Option<Command> {
 
 /// Placements for VMs that should run and have no permit, by priority. A VM that does not fit is retried with backoff,
 /// so it does not block the others.
-fn placements(state: &State) -> impl Iterator<Item = Command> {
+pub fn placements(state: &State) -> impl Iterator<Item = Command> {
     let mut waiting: Vec<VmId> = state
         .vms
         .iter()

@@ -226,6 +226,13 @@ pub struct TestCluster {
     pub objections: Mutex<BTreeMap<HostId, String>>,
     /// Hosts that have no ISO image.
     pub without_images: Mutex<BTreeSet<HostId>>,
+    /// Pairs of a VM and a host that lacks a file of it.
+    pub without_files: Mutex<BTreeSet<(VmId, HostId)>>,
+    /// VMs whose checks fail after 1.5 s on every host.
+    pub on_hung_storage: Mutex<BTreeSet<VmId>>,
+    /// The duration of every other check, and of a commit.
+    pub latency: Mutex<Duration>,
+    pub checks: Mutex<Vec<(VmId, HostId)>>,
 }
 
 impl TestCluster {
@@ -241,6 +248,10 @@ impl TestCluster {
         Arc::new(TestCluster {
             objections,
             without_images: Mutex::default(),
+            without_files: Mutex::default(),
+            on_hung_storage: Mutex::default(),
+            latency: Mutex::default(),
+            checks: Mutex::default(),
             site,
             host,
             platform,
@@ -259,6 +270,15 @@ impl TestCluster {
     pub fn lead(&self, session: u64) {
         self.set_leadership(Leadership::Leading { session, ready: true });
     }
+}
+
+fn delayed<'a, T: Send + 'a>(delay: Duration, result: T) -> BoxFuture<'a, T> {
+    Box::pin(async move {
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        result
+    })
 }
 
 impl Cluster for TestCluster {
@@ -287,7 +307,7 @@ impl Cluster for TestCluster {
             true => self.site.request(&request).map_err(ProposeError::from),
             false => Err(ProposeError::NoLeader),
         };
-        async move { decided }.boxed()
+        delayed(*self.latency.lock().unwrap(), decided)
     }
 
     fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, ClusterRequestError>> {
@@ -310,7 +330,13 @@ impl Cluster for TestCluster {
                 request.spec.media().next().is_some() && self.without_images.lock().unwrap().contains(&to);
             let objection = self.objections.lock().unwrap().get(&to).cloned();
             let objection = objection.or_else(|| lacks_image.then(|| "no such image".to_owned()));
-            return async move { Ok(Bytes::from(codec::encode(&objection))) }.boxed();
+            let lacks_file = self.without_files.lock().unwrap().contains(&(request.vm, to));
+            self.checks.lock().unwrap().push((request.vm, to));
+            let (delay, objection) = match self.on_hung_storage.lock().unwrap().contains(&request.vm) {
+                true => (Duration::from_millis(1500), Some("the storage hangs".to_owned())),
+                false => (*self.latency.lock().unwrap(), objection.or(lacks_file.then(|| "no such file".to_owned()))),
+            };
+            return delayed(delay, Ok(Bytes::from(codec::encode(&objection))));
         }
         let lease_manager = self.lease_manager.get().cloned();
         async move {

@@ -20,6 +20,7 @@ use crate::event::{
     ClusterMigrationPolicyChanged, Event, MigrationAborted, MigrationCommitted, MigrationProgressed, MigrationStarted,
 };
 use crate::ids::{ClusterId, HostId, MigrationId, VmId};
+use crate::migration_slots::MigrationSlots;
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::scheduler;
@@ -72,7 +73,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
     if let Actor::Duty(_) = context.request.actor {
         check_automatic_allowed(context.state, known)?;
     }
-    check_limits(context.state, permit.host, &source.name)?;
+    MigrationSlots::of(context.state).take(permit.host)?;
     // Copying disks takes long and needs space, so only users start that.
     let is_automatic = matches!(context.request.actor, Actor::Duty(_));
     let mut events = Vec::new();
@@ -115,24 +116,6 @@ fn check_automatic_allowed(state: &State, vm: &Vm) -> Result<(), Rejection> {
         Some(true) => Ok(()),
         _ => Err(wrong_state(vm, reasons::automatic_migration_disabled(&vm.name))),
     }
-}
-
-/// Checks the limits on concurrent migrations. The scheduler enforces the limit on incoming migrations per host.
-fn check_limits(state: &State, from: HostId, name: &str) -> Result<(), Rejection> {
-    let out = state.all_moving().filter(|(_, other)| other.from == from).count();
-    if out >= Migration::MAX_OUT_OF_HOST {
-        return Err(Rejection::MigrationLimit { place: format!("host {name}"), limit: Migration::MAX_OUT_OF_HOST });
-    }
-    let Some(host) = state.hosts.get(&from) else { return Ok(()) };
-    let near = |other: &Migration| state.hosts.get(&other.from).is_some_and(|it| it.cluster == host.cluster);
-    if state.all_moving().filter(|(_, other)| near(other)).count() >= Migration::MAX_IN_CLUSTER {
-        let cluster = state.clusters.get(&host.cluster).map(|cluster| cluster.name.clone()).unwrap_or_default();
-        return Err(Rejection::MigrationLimit {
-            place: format!("cluster {cluster}"),
-            limit: Migration::MAX_IN_CLUSTER,
-        });
-    }
-    Ok(())
 }
 
 pub(super) fn cancel(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {

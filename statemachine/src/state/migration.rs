@@ -22,9 +22,10 @@ pub struct Migration {
 }
 
 impl Migration {
-    /// OpenShift's and oVirt's limits: migrations out of a host, into a host, and in a cluster, at one time.
+    /// OpenShift's and oVirt's limits: migrations out of a host and into a host at one time.
     pub const MAX_OUT_OF_HOST: usize = 2;
     pub const MAX_INTO_HOST: usize = 2;
+    /// The limit of a small cluster. A larger one has one migration for each host.
     pub const MAX_IN_CLUSTER: usize = 5;
 
     pub fn is_moving(&self) -> bool {

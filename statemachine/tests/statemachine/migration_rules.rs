@@ -275,11 +275,11 @@ fn a_migration_needs_a_running_guest_and_one_other_target() {
     }
 }
 
-#[test]
-fn concurrent_migrations_are_limited() {
-    let mut cluster = Cluster::of(8);
+/// A cluster with three running guests on each host.
+fn cluster_with_guests(hosts: usize) -> (Cluster, Vec<VmId>) {
+    let mut cluster = Cluster::of(hosts as u16);
     let mut vms = Vec::new();
-    for number in 0..14 {
+    for number in 0..3 * hosts {
         let name = format!("vm{number}");
         cluster.root(Cluster::define(&name, 1, 64, RunStrategy::Manual)).expect("defined");
         let (vm, host) = (cluster.vm(&name), cluster.host(number / 3));
@@ -290,20 +290,38 @@ fn concurrent_migrations_are_limited() {
         cluster.submit(Actor::Host(host), host, up).expect("its own guest");
         vms.push(vm);
     }
-    let target = |cluster: &Cluster, index| Some(cluster.host(index));
+    (cluster, vms)
+}
+
+#[test]
+fn a_host_has_two_outgoing_and_two_incoming_migrations() {
+    let (mut cluster, vms) = cluster_with_guests(4);
     let mut migrate = |vm: usize, to: usize| {
-        let host = target(&cluster, to);
+        let host = Some(cluster.host(to));
         cluster.root(Command::VmMigrate { vm: vms[vm], host })
     };
-    migrate(0, 7).expect("first out of host 0");
-    migrate(1, 7).expect("second out of host 0");
-    assert_eq!(migrate(2, 6).expect_err("third out of host 0").code(), "migration-limit");
-    let full = migrate(3, 7).expect_err("third into host 7");
+    migrate(0, 3).expect("first out of host 0");
+    migrate(1, 3).expect("second out of host 0");
+    assert_eq!(migrate(2, 2).expect_err("third out of host 0").code(), "migration-limit");
+    let full = migrate(3, 3).expect_err("third into host 3");
     assert!(full.to_string().contains("2 guests are already migrating to it"), "{full}");
-    migrate(3, 6).expect("third in the cluster");
-    migrate(4, 6).expect("fourth");
-    migrate(6, 5).expect("fifth");
-    assert_eq!(migrate(9, 5).expect_err("sixth").code(), "migration-limit");
+}
+
+#[test]
+fn a_cluster_has_five_migrations_or_one_for_each_host() {
+    for (hosts, limit) in [(3, 5), (5, 5), (6, 6), (20, 20)] {
+        let (mut cluster, vms) = cluster_with_guests(hosts);
+        let mut started = 0;
+        // Two guests of each host, to the next host, are within the limits of the hosts.
+        for (number, vm) in vms.into_iter().enumerate().filter(|(number, _)| number % 3 < 2) {
+            let host = Some(cluster.host((number / 3 + 1) % hosts));
+            match cluster.root(Command::VmMigrate { vm, host }) {
+                Ok(_) => started += 1,
+                Err(error) => assert!(error.to_string().contains("cluster Default"), "{error}"),
+            }
+        }
+        assert_eq!(started, limit, "with {hosts} hosts");
+    }
 }
 
 #[test]

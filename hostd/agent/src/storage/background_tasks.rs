@@ -104,7 +104,7 @@ impl Planner {
         let ready = self.proposer.select(due.into_iter().map(with_delay).collect(), count);
         let mut outcome = Ok(if ready.len() == count { Pass::Done } else { Pass::Skipped });
         let proposals = self.proposer.propose(ready).await;
-        for Proposal { command, result } in proposals {
+        for Proposal { command, result, .. } in proposals {
             match result {
                 Ok(response) => {
                     // The same command also takes the next step of a backup, or creates the next VM of a pool.

@@ -62,6 +62,17 @@ impl Backoff {
     /// command with its initial delay. The order is preserved, except that commands starved for [`STARVATION_LIMIT`]
     /// come first.
     pub fn take(&mut self, due: Vec<(Duration, Command)>, now: Duration, most: usize) -> Vec<Command> {
+        let mut slots = 0..most;
+        self.take_admitted(due, now, |_| slots.next().is_some())
+    }
+
+    /// Like [`Self::take`], with the commands that `admits` accepts in turn. The others do not count as tried.
+    pub(super) fn take_admitted(
+        &mut self,
+        due: Vec<(Duration, Command)>,
+        now: Duration,
+        mut admits: impl FnMut(&Command) -> bool,
+    ) -> Vec<Command> {
         let mut keyed: Vec<_> =
             due.into_iter().map(|(first, command)| (Duty::of(&command, first), first, command)).collect();
         let still: HashSet<&Duty> = keyed.iter().map(|(key, ..)| key).collect();
@@ -75,7 +86,7 @@ impl Backoff {
         for (key, _, command) in keyed {
             let tried = self.tried.get(&key);
             let waits = now < self.known[&key].held || tried.is_some_and(|tried| now < tried.not_before);
-            if waits || ready.len() >= most {
+            if waits || !admits(&command) {
                 continue;
             }
             let wait = tried.map_or(self.min_delay, |tried| (tried.wait * 2).min(self.max_delay));

@@ -8,26 +8,28 @@
 //! detection and grants are in [`crate::grants`].
 
 pub mod backoff;
+mod placement;
 pub mod proposer;
 pub mod retention;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use consensus::decider::ProposeError;
 use consensus::store::event_store::EventStore;
 use futures::FutureExt;
 use statemachine::command::{Command, PlacementCommand};
-use statemachine::fold::{Answer, Fold};
+use statemachine::fold::Fold;
 use statemachine::ids::{HostId, VmId};
 use statemachine::planner;
-use statemachine::state::{AdministrativeState, HostUsage, Liveness, Migration};
+use statemachine::state::{AdministrativeState, Liveness, Migration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::backoff::Backoff;
+use self::placement::{PlacementErrors, Placer};
 use self::proposer::{Proposal, Proposer};
 use self::retention::Retention;
 use crate::background::{self, Pass, PassResult, Task, TaskDriver};
@@ -35,7 +37,7 @@ use crate::cluster::Cluster;
 use crate::grants::Grants;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum delay between planner passes, however fast the state changes, because each pass visits every VM.
+/// Minimum delay between planner passes, however fast the state changes, because a pass may visit every VM.
 const MIN_PLAN_DELAY: Duration = Duration::from_millis(50);
 /// Interval of load balancing, and the time before the same guest may be migrated for balancing again.
 const BALANCE_INTERVAL: Duration = Duration::from_secs(60);
@@ -67,32 +69,11 @@ impl DutiesHandle {
 
     /// On the leader: the names of VMs that wait for placement, and why no host can run them.
     pub fn waiting(&self, fold: &Fold) -> Vec<(String, String)> {
-        let placement_errors = self.placement_errors.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let waits = |id: &VmId| fold.state.vms.get(id).filter(|vm| vm.waits());
-        placement_errors.iter().filter_map(|(id, why)| Some((waits(id)?.name.clone(), why.clone()))).collect()
+        self.placement_errors.waiting(fold)
     }
 
     pub fn shutdown(&self) {
         self.shutdown.cancel();
-    }
-}
-
-/// The rejection of each VM's last placement attempt.
-#[derive(Debug, Default)]
-struct PlacementErrors(Mutex<BTreeMap<VmId, String>>);
-
-impl PlacementErrors {
-    fn clear(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
-    }
-
-    fn record(&self, placing: Option<PlacementCommand>, outcome: &Result<Answer, ProposeError>) {
-        let Some(PlacementCommand::Place { vm }) = placing else { return };
-        let mut placement_errors = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match outcome {
-            Err(ProposeError::Rejected(why)) => drop(placement_errors.insert(vm, why.to_string())),
-            _ => drop(placement_errors.remove(&vm)),
-        }
     }
 }
 
@@ -111,16 +92,25 @@ pub fn start(
         let backoff = Backoff::between(driver.scaled(backoff::MIN_DELAY), driver.scaled(backoff::MAX_DELAY));
         Proposer::new(cluster.clone(), counters.clone(), backoff)
     };
+    let spawn_planning = |task: Task| spawn_on_leader(on_any_change(task).min_gap(MIN_PLAN_DELAY));
 
-    let planner = Planner {
-        commands: proposer(),
-        migrations: proposer(),
-        grants,
-        placement_errors: placement_errors.clone(),
-        resources: Vec::new(),
-    };
-    let task = Task::with_reset("planner", POLL_INTERVAL, planner, |planner| planner.pass().boxed(), Planner::reset);
-    spawn_on_leader(on_any_change(task).min_gap(MIN_PLAN_DELAY));
+    let planner = Planner { proposer: proposer(), grants, hosts: Vec::new() };
+    let reset = |planner: &mut Planner| planner.proposer.backoff.reset();
+    spawn_planning(Task::with_reset("planner", POLL_INTERVAL, planner, |planner| planner.pass().boxed(), reset));
+
+    for (name, retries_timeouts) in [("placement", false), ("placement-retry", true)] {
+        let placer = Placer::new(proposer(), placement_errors.clone(), retries_timeouts);
+        spawn_planning(Task::with_reset(name, POLL_INTERVAL, placer, |placer| placer.pass().boxed(), Placer::reset));
+    }
+
+    let reset = |proposer: &mut Proposer| proposer.backoff.reset();
+    spawn_planning(Task::with_reset(
+        "evacuation",
+        POLL_INTERVAL,
+        proposer(),
+        |it| placement::migrate(it).boxed(),
+        reset,
+    ));
 
     let state = (cluster.clone(), counters.clone());
     let task = Task::new("membership", POLL_INTERVAL, state, |(cluster, counters)| {
@@ -155,51 +145,36 @@ pub fn spawn(cluster: Arc<dyn Cluster>, grants: Arc<Grants>, retention: Retentio
     start(&TaskDriver::default(), cluster, grants, retention)
 }
 
+/// Proposes the commands that need no preflight check, so that a power order never waits for a placement.
 struct Planner {
-    commands: Proposer,
-    /// Migrations themselves change resource usage, so they have a separate backoff that such changes do not reset.
-    migrations: Proposer,
+    proposer: Proposer,
     grants: Arc<Grants>,
-    placement_errors: Arc<PlacementErrors>,
-    resources: Vec<(HostId, Liveness, AdministrativeState, HostUsage)>,
+    hosts: Vec<(HostId, Liveness, AdministrativeState)>,
 }
 
 impl Planner {
-    fn reset(&mut self) {
-        self.commands.backoff.reset();
-        self.migrations.backoff.reset();
-        self.placement_errors.clear();
-    }
-
     async fn pass(&mut self) -> PassResult {
         let Some(ready) = self.ready_commands() else { return Ok(Pass::Skipped) };
-        let proposals = self.commands.propose(ready).await;
-        for proposal in &proposals {
-            self.placement_errors.record(PlacementCommand::of(&proposal.command), &proposal.result);
-        }
-        require_decided(&proposals)
+        require_decided(&self.proposer.propose(ready).await)
     }
 
     /// `None` if commands are due, but all wait for their backoff.
     fn ready_commands(&mut self) -> Option<Vec<Command>> {
-        let cluster = self.commands.cluster.clone();
-        let fold = cluster.fold();
-        let resources = resources_of(&fold);
-        if resources != self.resources {
-            // A VM that fit on no host may fit now.
-            self.commands.backoff.reset();
-            self.resources = resources;
+        let cluster = self.proposer.cluster.clone();
+        let state = &cluster.fold().state;
+        let hosts: Vec<_> = state.hosts.iter().map(|(id, host)| (*id, host.liveness, host.administrative)).collect();
+        if hosts != self.hosts {
+            // A command that was rejected because of a host's state may be accepted now.
+            self.proposer.backoff.reset();
+            self.hosts = hosts;
         }
-        let mut due = planner::due(&fold.state, cluster.host());
+        let mut due = planner::site_commands(state, cluster.host());
         if Duration::from_nanos(cluster.platform().clock.boottime_ns()) < BOOT_GRACE_PERIOD {
             due.retain(|command| !matches!(command, Command::HostPower { host, .. } if !self.grants.has_heard(*host)));
         }
-        let with_delay = |command: Command| (Duration::from_millis(planner::wait_ms(&fold.state, &command)), command);
-        let migrations = planner::evacuations(&fold.state).chain(planner::returns(&fold.state));
-        let migrations: Vec<_> = migrations.map(|command| (Duration::ZERO, command)).collect();
-        let is_idle = due.is_empty() && migrations.is_empty();
-        let mut ready = self.commands.select(due.into_iter().map(with_delay).collect(), COMMANDS_PER_PASS);
-        ready.extend(self.migrations.select(migrations, Migration::MAX_IN_CLUSTER));
+        let is_idle = due.is_empty();
+        let with_delay = |command: Command| (Duration::from_millis(planner::wait_ms(state, &command)), command);
+        let ready = self.proposer.select(due.into_iter().map(with_delay).collect(), COMMANDS_PER_PASS);
         (is_idle || !ready.is_empty()).then_some(ready)
     }
 }
@@ -229,12 +204,6 @@ async fn balance(proposer: &Proposer, cooldowns: &mut BTreeMap<VmId, Instant>) -
         require_decided(&proposer.propose(migrations).await)?;
     }
     Ok(Pass::Done)
-}
-
-/// The host properties that placement depends on.
-fn resources_of(fold: &Fold) -> Vec<(HostId, Liveness, AdministrativeState, HostUsage)> {
-    let hosts = fold.state.hosts.iter();
-    hosts.map(|(id, host)| (*id, host.liveness, host.administrative, host.usage)).collect()
 }
 
 fn host_ids(fold: &Fold) -> Vec<HostId> {
@@ -283,5 +252,7 @@ async fn release_spm(cluster: &dyn Cluster) -> PassResult {
     outcome
 }
 
+#[cfg(test)]
+mod placement_tests;
 #[cfg(test)]
 mod tests;

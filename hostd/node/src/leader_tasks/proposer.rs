@@ -5,18 +5,24 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use consensus::decider::ProposeError;
-use statemachine::command::{Actor, Command, Request};
+use futures::future::maybe_done;
+use statemachine::command::{Actor, Command, PlacementCommand, Request};
 use statemachine::fold::Answer;
 use tokio::time::Instant;
 
 use super::DutyCounters;
 use super::backoff::Backoff;
 use crate::cluster::Cluster;
+use crate::preflight::batch::PreflightBatch;
 use crate::preflight::{self, UnresponsiveHosts};
+
+/// Other commands, such as the fencing of a host, queue behind at most this many of a batch.
+const IN_FLIGHT_MAX: usize = 32;
 
 pub struct Proposal {
     pub command: Command,
     pub result: Result<Answer, ProposeError>,
+    pub(super) check_timed_out: bool,
 }
 
 pub struct Proposer {
@@ -36,23 +42,66 @@ impl Proposer {
         self.backoff.take(due, self.started.elapsed(), limit)
     }
 
+    /// Like [`Self::select`], with the commands that `admits` accepts in turn.
+    pub(super) fn select_admitted(
+        &mut self,
+        due: Vec<(Duration, Command)>,
+        admits: impl FnMut(&Command) -> bool,
+    ) -> Vec<Command> {
+        self.backoff.take_admitted(due, self.started.elapsed(), admits)
+    }
+
     /// Proposes the commands in sequence, with the preflight checks of those that place a VM.
     pub async fn propose(&self, commands: Vec<Command>) -> Vec<Proposal> {
-        let (own, mut silent, mut proposals) = (self.cluster.host(), UnresponsiveHosts::new(), Vec::new());
+        let (mut silent, mut proposals) = (UnresponsiveHosts::new(), Vec::new());
         for command in commands {
             let checked = preflight::considered(self.cluster.as_ref(), command.clone(), &mut silent).await;
-            self.counters.issued.fetch_add(1, Ordering::Relaxed);
-            let request = Request { actor: Actor::Duty(own), origin: own, idempotency: None, command: checked };
-            let result = self.cluster.propose(request).await;
-            match &result {
-                Ok(answer) => {
-                    self.counters.accepted.fetch_add(1, Ordering::Relaxed);
-                    tracing::debug!(seq = %answer.seq, ?command, "leader task succeeded");
-                }
-                Err(error) => tracing::info!(?command, "leader task failed: {error}"),
-            }
-            proposals.push(Proposal { command, result });
+            proposals.push(self.submit(command, checked, false).await);
         }
         proposals
+    }
+
+    /// Has the result of [`Self::propose`], but runs the checks in parallel and lets commands share commits. It stops
+    /// at a command whose outcome is unknown.
+    pub(super) async fn propose_batch(&self, commands: Vec<Command>) -> Vec<Proposal> {
+        let (mut batch, mut proposals) = (PreflightBatch::new(self.cluster.as_ref(), commands), Vec::new());
+        loop {
+            let ready = batch.next_ready().await;
+            if ready.is_empty() {
+                return proposals;
+            }
+            for chunk in ready.chunks(IN_FLIGHT_MAX) {
+                let mut in_flight = Vec::new();
+                for (command, checked) in chunk.iter().cloned() {
+                    let timed_out = PlacementCommand::of(&command).is_some_and(|it| batch.has_timed_out(it.vm()));
+                    let mut proposal = Box::pin(maybe_done(self.submit(command, checked, timed_out)));
+                    // The first poll queues the command, so the leader decides in this order.
+                    let _ = futures::poll!(proposal.as_mut());
+                    in_flight.push(proposal);
+                }
+                for mut proposal in in_flight {
+                    proposal.as_mut().await;
+                    proposals.extend(proposal.as_mut().take_output());
+                }
+                if super::require_decided(&proposals).is_err() {
+                    return proposals;
+                }
+            }
+        }
+    }
+
+    async fn submit(&self, command: Command, checked: Command, check_timed_out: bool) -> Proposal {
+        let own = self.cluster.host();
+        self.counters.issued.fetch_add(1, Ordering::Relaxed);
+        let request = Request { actor: Actor::Duty(own), origin: own, idempotency: None, command: checked };
+        let result = self.cluster.propose(request).await;
+        match &result {
+            Ok(answer) => {
+                self.counters.accepted.fetch_add(1, Ordering::Relaxed);
+                tracing::debug!(seq = %answer.seq, ?command, "leader task succeeded");
+            }
+            Err(error) => tracing::info!(?command, "leader task failed: {error}"),
+        }
+        Proposal { command, result, check_timed_out }
     }
 }

@@ -71,6 +71,10 @@ impl Clock for Booted {
     }
 }
 
+pub(super) fn booted(ago: Duration) -> Platform {
+    Platform { clock: Arc::new(Booted { ago }), ..Platform::real() }
+}
+
 /// After a site-wide power failure, one host takes longer to boot than the leader.
 #[tokio::test(start_paused = true)]
 async fn a_host_that_may_still_be_booting_is_not_powered_off() {
@@ -92,8 +96,7 @@ async fn a_host_that_may_still_be_booting_is_not_powered_off() {
     site.start(vm, slow);
     site.must(Actor::Duty(leader), Command::HostLost { host: slow });
     let orders = async |ago: Duration| {
-        let platform = Platform { clock: Arc::new(Booted { ago }), ..Platform::real() };
-        let cluster = TestCluster::on(platform, &site, leader);
+        let cluster = TestCluster::on(booted(ago), &site, leader);
         let grants = Grants::spawn(Timers::default(), cluster.clone());
         let tasks = start(&TaskDriver::default(), cluster.clone(), grants.clone(), Retention::default());
         cluster.lead(1);

@@ -150,7 +150,7 @@ Examples:
     /// Live-migrate a running VM, including its local disks, to another host
     ///
     /// Without --to, the scheduler chooses the host. A host has at most two outgoing and two incoming migrations, and
-    /// the cluster at most five in total. --wait fails if the VM stays on its source host.
+    /// a cluster five, or one for each host if that is more. --wait fails if the VM stays on its source host.
     #[command(after_help = "Examples:\n  quorate vm migrate web1 --wait\n  quorate vm migrate web1 --to n2")]
     Migrate {
         #[arg(required = true, value_name = "VM")]

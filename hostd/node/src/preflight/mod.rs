@@ -3,15 +3,17 @@
 //!
 //! The proposer of a start, placement or migration queries the hosts in the scheduler's order of preference until one
 //! passes ([`considered`]). The failures are sent with the command, so `decide` excludes those hosts and includes the
-//! causes in the placement's explanation. Nothing is cached, so a fix takes effect at the next attempt.
+//! causes in the placement's explanation. No result outlasts an attempt, so a fix takes effect at the next one.
 //! `hostd_agent::reconcile::preflight` runs the checks.
 
+pub(crate) mod batch;
+
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use statemachine::command::{Command, PlacementCommand, PreflightFailure};
 use statemachine::fold::Fold;
@@ -61,15 +63,22 @@ pub async fn considered(cluster: &dyn Cluster, command: Command, silent: &mut Un
 pub async fn considered_on(
     cluster: &dyn Cluster,
     fold: &Fold,
-    mut command: Command,
+    command: Command,
     silent: &mut UnresponsiveHosts,
 ) -> Command {
+    let checks = RemoteChecks::new(cluster, silent.clone());
+    let command = with_failures(&checks, fold, command).await;
+    silent.append(&mut lock(&checks.silent));
+    command
+}
+
+async fn with_failures(checks: &dyn HostChecks, fold: &Fold, mut command: Command) -> Command {
     if let Command::VmRunOnce { vm, host, ref settings, objections: ref mut found }
     | Command::VmRunOnceInitialize { vm, host, ref settings, objections: ref mut found, .. } = command
     {
         *found = match fold.state.vms.get(&vm) {
             Some(known) if is_due(fold, PlacementCommand::Start { vm, host }, known) => {
-                objections(cluster, fold, (vm, &fold.state.vm_for_run_once(known, settings)), host, silent).await
+                failures(checks, fold, (vm, &fold.state.vm_for_run_once(known, settings)), host).await
             }
             _ => Vec::new(),
         };
@@ -77,9 +86,7 @@ pub async fn considered_on(
     }
     let Some(placing) = PlacementCommand::of(&command) else { return command };
     let objections = match fold.state.vms.get(&placing.vm()) {
-        Some(vm) if is_due(fold, placing, vm) => {
-            objections(cluster, fold, (placing.vm(), vm), placing.pinned(), silent).await
-        }
+        Some(vm) if is_due(fold, placing, vm) => failures(checks, fold, (placing.vm(), vm), placing.pinned()).await,
         _ => Vec::new(),
     };
     match objections.is_empty() {
@@ -116,16 +123,28 @@ fn is_due(fold: &Fold, placing: PlacementCommand, vm: &Vm) -> bool {
 pub async fn objections(
     cluster: &dyn Cluster,
     fold: &Fold,
-    (id, vm): (VmId, &Vm),
+    vm: (VmId, &Vm),
     pinned: Option<HostId>,
     silent: &mut UnresponsiveHosts,
+) -> Vec<PreflightFailure> {
+    let checks = RemoteChecks::new(cluster, silent.clone());
+    let failures = failures(&checks, fold, vm, pinned).await;
+    silent.append(&mut lock(&checks.silent));
+    failures
+}
+
+async fn failures(
+    checks: &dyn HostChecks,
+    fold: &Fold,
+    (id, vm): (VmId, &Vm),
+    pinned: Option<HostId>,
 ) -> Vec<PreflightFailure> {
     // A migration copies local disks, so hosts need not have those, but must have a domain for them.
     let mirrored = fold.state.placement_with_mirror(id, vm);
     let (vm, known) = mirrored.as_ref().map_or((vm, &[][..]), |(vm, lacking)| (vm, &lacking[..]));
     let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec).clone();
     let question = PreflightRequest { vm: id, name: vm.name.clone(), spec, incoming: vm.permit.is_some() };
-    let against = objections_to(&question, cluster, fold, (vm, known), pinned, silent).await;
+    let against = objections_to(&question, checks, fold, (vm, known), pinned).await;
     // A running guest may have locked its drives, so it is not migrated away from its images.
     let media_optional = vm.permit.is_none() && vm.is_restarting();
     let no_host_passes = || scheduler::rank_among(&fold.state, vm, pinned, &against, fold.head.seq).1.is_empty();
@@ -134,35 +153,27 @@ pub async fn objections(
     }
     let cdroms = vec![String::new(); question.spec.cdroms.len()];
     let spec = Arc::new(VmSpec { cdroms, ..VmSpec::clone(&question.spec) });
-    objections_to(&PreflightRequest { spec, ..question }, cluster, fold, (vm, known), pinned, silent).await
+    objections_to(&PreflightRequest { spec, ..question }, checks, fold, (vm, known), pinned).await
 }
 
 async fn objections_to(
     question: &PreflightRequest,
-    cluster: &dyn Cluster,
+    checks: &dyn HostChecks,
     fold: &Fold,
     (vm, known): (&Vm, &[PreflightFailure]),
     pinned: Option<HostId>,
-    silent: &mut UnresponsiveHosts,
 ) -> Vec<PreflightFailure> {
     let body = Bytes::from(codec::encode(question));
     let mut against = Vec::new();
     let mut parallel = 1;
     loop {
         let (_, ranked) = scheduler::rank_among(&fold.state, vm, pinned, &[known, &against].concat(), fold.head.seq);
-        let checks = ranked.iter().take(parallel).map(|ranked| preflight(cluster, ranked.host, body.clone(), silent));
-        let results = join_all(checks).await;
-        let all_failed = results.iter().all(|(_, result)| *result != PreflightResult::Passed);
-        for (host, result) in results {
-            let why = match result {
-                PreflightResult::Passed => continue,
-                PreflightResult::Failed(why) => why,
-                PreflightResult::Silent(why) => {
-                    silent.insert(host, why.clone());
-                    why
-                }
-            };
-            against.push(PreflightFailure { host, why });
+        let results = join_all(ranked.iter().take(parallel).map(|it| checks.check(it.host, body.clone()))).await;
+        let all_failed = results.iter().all(|result| *result != PreflightResult::Passed);
+        for (ranked, result) in ranked.iter().zip(results) {
+            if let PreflightResult::Failed(why) | PreflightResult::Silent(why) = result {
+                against.push(PreflightFailure { host: ranked.host, why });
+            }
         }
         if !all_failed || ranked.is_empty() || against.len() >= PreflightFailure::MAX {
             against.truncate(PreflightFailure::MAX);
@@ -179,27 +190,53 @@ enum PreflightResult {
     Silent(String),
 }
 
-async fn preflight(
-    cluster: &dyn Cluster,
-    host: HostId,
-    question: Bytes,
-    silent: &UnresponsiveHosts,
-) -> (HostId, PreflightResult) {
-    if let Some(why) = silent.get(&host) {
-        return (host, PreflightResult::Silent(why.clone()));
+/// The source of check results.
+trait HostChecks: Sync {
+    /// `request` is an encoded [`PreflightRequest`].
+    fn check(&self, host: HostId, request: Bytes) -> BoxFuture<'_, PreflightResult>;
+}
+
+/// Queries the hosts, except those that have failed to respond.
+struct RemoteChecks<'a> {
+    cluster: &'a dyn Cluster,
+    silent: Mutex<UnresponsiveHosts>,
+}
+
+impl<'a> RemoteChecks<'a> {
+    fn new(cluster: &'a dyn Cluster, silent: UnresponsiveHosts) -> RemoteChecks<'a> {
+        RemoteChecks { cluster, silent: Mutex::new(silent) }
     }
-    let result = match cluster.peer_call(host, kind::MAY_RUN, question, PREFLIGHT_TIMEOUT).await {
-        Ok(result) => match codec::decode::<Option<String>>(&result) {
-            Ok(None) => PreflightResult::Passed,
-            Ok(Some(why)) => PreflightResult::Failed(one_line(&why, PreflightFailure::MAX_WORDS)),
-            Err(error) => PreflightResult::Failed(one_line(&error.to_string(), PreflightFailure::MAX_WORDS)),
-        },
-        Err(error) => {
-            let why = format!("does not respond at its address: {error}");
-            PreflightResult::Silent(one_line(&why, PreflightFailure::MAX_WORDS))
-        }
-    };
-    (host, result)
+
+    fn unresponsive(&self, host: HostId) -> Option<PreflightResult> {
+        lock(&self.silent).get(&host).cloned().map(PreflightResult::Silent)
+    }
+}
+
+impl HostChecks for RemoteChecks<'_> {
+    fn check(&self, host: HostId, request: Bytes) -> BoxFuture<'_, PreflightResult> {
+        Box::pin(async move {
+            if let Some(result) = self.unresponsive(host) {
+                return result;
+            }
+            match self.cluster.peer_call(host, kind::MAY_RUN, request, PREFLIGHT_TIMEOUT).await {
+                Ok(result) => match codec::decode::<Option<String>>(&result) {
+                    Ok(None) => PreflightResult::Passed,
+                    Ok(Some(why)) => PreflightResult::Failed(one_line(&why, PreflightFailure::MAX_WORDS)),
+                    Err(error) => PreflightResult::Failed(one_line(&error.to_string(), PreflightFailure::MAX_WORDS)),
+                },
+                Err(error) => {
+                    let why =
+                        one_line(&format!("does not respond at its address: {error}"), PreflightFailure::MAX_WORDS);
+                    lock(&self.silent).insert(host, why.clone());
+                    PreflightResult::Silent(why)
+                }
+            }
+        })
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[doc(hidden)]
