@@ -6,7 +6,7 @@ pub mod detach;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -115,6 +115,13 @@ impl PeerHandler for Router {
 /// Maximum size of a peer's JSON response.
 const RESPONSE_MAX_BYTES: usize = 4 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than the interval at which the warehouse reads samples, and shorter than the time for which a server keeps
+/// the idle connection of a host.
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(25);
+const POOL_CONNECTIONS_PER_HOST: usize = 2;
+/// A pooled connection to a host that has lost power fails after this time, instead of after TCP's retransmissions. It
+/// also applies to the handshake, so it exceeds [`CONNECT_TIMEOUT`].
+const POOL_ACK_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// HTTPS clients for other hosts. Each host is authenticated by the name in its certificate.
 #[derive(Clone)]
@@ -122,18 +129,24 @@ pub struct PeerClients {
     identity: Identity,
     /// Replaces the IP address that the log has for the other host.
     ip: Option<IpAddr>,
+    /// The clients that keep their connections, each for one address of its host.
+    pooled: Arc<Mutex<BTreeMap<HostId, (SocketAddr, reqwest::Client)>>>,
 }
 
 impl PeerClients {
     pub fn new(identity: Identity) -> PeerClients {
-        PeerClients { identity, ip: None }
+        PeerClients { identity, ip: None, pooled: Arc::default() }
     }
 
+    /// Reuses connections. Other requests open a new one, because they cannot be repeated if the host has closed it.
     pub async fn get_json<T: DeserializeOwned>(&self, fold: &Fold, host: HostId, path: &str) -> Result<T, Problem> {
-        let (client, base) = self.client(fold, host)?;
-        let failed = |error: reqwest::Error| unreachable_host(fold, host, &error);
-        let response = client.get(format!("{base}{path}")).send().await.map_err(failed)?;
-        json_of(fold, host, response).await
+        let (client, base) = self.pooled_client(fold, host)?;
+        let url = format!("{base}{path}");
+        let response = match client.get(&url).send().await {
+            Err(error) if !error.is_connect() => self.client(fold, host)?.0.get(&url).send().await,
+            response => response,
+        };
+        json_of(fold, host, response.map_err(|error| unreachable_host(fold, host, &error))?).await
     }
 
     /// Never retries, because the request may not be idempotent.
@@ -259,28 +272,54 @@ impl PeerClients {
         Ok((stream, bypass))
     }
 
-    fn endpoint(&self, fold: &Fold, host: HostId) -> Result<(SocketAddr, ClientConfig), Problem> {
+    fn address(&self, fold: &Fold, host: HostId) -> Result<SocketAddr, Problem> {
         let unknown = || Problem::new(Code::HostUnreachable, format!("the address of host {host} is not known here"));
         let known = fold.state.hosts.get(&host).ok_or_else(unknown)?;
         let address: SocketAddr = known.address.parse().map_err(|_| unknown())?;
-        let address = SocketAddr::new(self.ip.unwrap_or(address.ip()), address.port());
-        Ok((address, self.identity.client_config(&[b"http/1.1"]).map_err(no_tls_client)?))
+        Ok(SocketAddr::new(self.ip.unwrap_or(address.ip()), address.port()))
     }
 
-    fn client(&self, fold: &Fold, host: HostId) -> Result<(reqwest::Client, String), Problem> {
+    fn endpoint(&self, fold: &Fold, host: HostId) -> Result<(SocketAddr, ClientConfig), Problem> {
+        Ok((self.address(fold, host)?, self.identity.client_config(&[b"http/1.1"]).map_err(no_tls_client)?))
+    }
+
+    fn base_url(&self, host: HostId, address: SocketAddr) -> String {
+        format!("https://{}:{}", server_name(self.identity.site(), host), address.port())
+    }
+
+    fn builder(&self, fold: &Fold, host: HostId) -> Result<reqwest::ClientBuilder, Problem> {
         let (address, tls) = self.endpoint(fold, host)?;
-        let name = server_name(self.identity.site(), host);
-        let client = reqwest::Client::builder()
+        Ok(reqwest::Client::builder()
             .use_preconfigured_tls(tls)
             .http1_only()
             .no_proxy()
             // A witness could redirect a request to another host, which would trust this host's certificate.
             .redirect(reqwest::redirect::Policy::none())
-            .resolve(&name, address)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .build()
-            .map_err(no_tls_client)?;
-        Ok((client, format!("https://{name}:{}", address.port())))
+            .resolve(&server_name(self.identity.site(), host), address)
+            .connect_timeout(CONNECT_TIMEOUT))
+    }
+
+    fn client(&self, fold: &Fold, host: HostId) -> Result<(reqwest::Client, String), Problem> {
+        let client = self.builder(fold, host)?.build().map_err(no_tls_client)?;
+        Ok((client, self.base_url(host, self.address(fold, host)?)))
+    }
+
+    fn pooled_client(&self, fold: &Fold, host: HostId) -> Result<(reqwest::Client, String), Problem> {
+        let address = self.address(fold, host)?;
+        let mut pooled = self.pooled.lock().unwrap_or_else(PoisonError::into_inner);
+        let client = match pooled.get(&host) {
+            Some((known, client)) if *known == address => client.clone(),
+            _ => {
+                let builder = self.builder(fold, host)?.tcp_user_timeout(POOL_ACK_TIMEOUT);
+                let builder = builder.pool_idle_timeout(POOL_IDLE_TIMEOUT);
+                let client =
+                    builder.pool_max_idle_per_host(POOL_CONNECTIONS_PER_HOST).build().map_err(no_tls_client)?;
+                pooled.retain(|id, _| fold.state.hosts.contains(id));
+                pooled.insert(host, (address, client.clone()));
+                client
+            }
+        };
+        Ok((client, self.base_url(host, address)))
     }
 }
 

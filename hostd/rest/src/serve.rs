@@ -88,6 +88,8 @@ pub async fn https(
         connection.spawn(async move {
             let connection = socket.connection();
             let Some((stream, peer)) = Box::pin(handshaker.complete(socket, address)).await else { return };
+            let is_host = matches!(peer, Peer::Remote { host: Some(_), .. });
+            let idle_timeout = if is_host { connection.keep_for_host(idle_timeout) } else { idle_timeout };
             let client = Client { connection, peer, pid: None, router, idle_timeout };
             // Boxed, so that a connection has memory only for the stage that it has reached.
             if stream.get_ref().1.alpn_protocol() == Some(HTTP_2) {

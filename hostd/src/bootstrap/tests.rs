@@ -1,8 +1,13 @@
 //! Joins between real hosts over TLS and QUIC on loopback: which machines are admitted, and the errors for the others.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use axum::http::{Method, StatusCode};
 use hostd_api::{JoinToken, Secret};
 use statemachine::HostId;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 
 use crate::auth::Peer;
 use crate::test_host::{DEADLINE, TestHost, root, sentence};
@@ -156,6 +161,41 @@ async fn a_removed_host_is_rejected_despite_a_valid_certificate() {
     let clients = crate::peer::PeerClients::new(identity);
     let problem = clients.get_json::<serde_json::Value>(&fold, HostId(1), "/v1/hosts").await.unwrap_err();
     assert!(problem.detail.contains("was removed from this site"), "{problem:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_from_a_host_share_a_connection_and_survive_its_loss() {
+    let host = TestHost::first("h1").await;
+    let (member, address) = (host.daemon.member().unwrap(), host.address());
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut fold = statemachine::Fold::clone(&member.fold());
+    let mut relayed = fold.state.hosts.get(&HostId(1)).unwrap().clone();
+    relayed.address = relay.local_addr().unwrap().to_string();
+    fold.state.hosts.insert(HostId(1), relayed);
+    let (accepted, reboot) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
+    let (count, rebooted) = (accepted.clone(), reboot.clone());
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = relay.accept().await {
+            count.fetch_add(1, Ordering::SeqCst);
+            let (mut server, rebooted) = (TcpStream::connect(&address).await.unwrap(), rebooted.clone());
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    // As after a reboot, the client notices only when it sends the next request.
+                    () = rebooted.notified() => drop(client.peek(&mut [0]).await),
+                    _ = tokio::io::copy_bidirectional(&mut client, &mut server) => {}
+                }
+            });
+        }
+    });
+    let read = async || member.peers().get_json::<serde_json::Value>(&fold, HostId(1), "/v1/hosts").await.unwrap();
+    for _ in 0..20 {
+        read().await;
+    }
+    // A request may start before the previous connection is back in the pool.
+    assert!(accepted.load(Ordering::SeqCst) <= 4, "{accepted:?} connections");
+    reboot.notify_waiters();
+    assert_eq!(read().await["items"][0]["name"], "h1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,6 +11,9 @@ use tokio_util::sync::CancellationToken;
 use super::ledger::EntryId;
 use super::{Admission, AdmittedRequest, Tables, network};
 
+/// A host's connection may be idle for this multiple of the usual time, so that periodic reads can reuse it.
+const HOST_IDLE_FACTOR: u32 = 3;
+
 pub struct Connection {
     pub(super) admission: Arc<Admission>,
     pub(super) id: EntryId,
@@ -89,6 +92,14 @@ impl Connection {
         }
         let result = tables.ledger.authenticate_host(self.id, host);
         result.inspect_err(|full| tables.count_rejection(full.limit(&self.admission.limits).0)).is_ok()
+    }
+
+    /// Lengthens the idle timeout of a connection from another host, and returns the new one.
+    pub fn keep_for_host(&self, idle_timeout: Duration) -> Duration {
+        if let Some(state) = self.admission.tables().connections.get_mut(&self.id) {
+            state.abort_timeout *= HOST_IDLE_FACTOR;
+        }
+        idle_timeout * HOST_IDLE_FACTOR
     }
 
     /// `abort` ends only this request, if the protocol can do that. Otherwise the connection ends with it.
