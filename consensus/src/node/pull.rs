@@ -4,6 +4,7 @@
 //! applies, so the layers above see one fold and one stream. When a member slot becomes free, the leader adds the host
 //! as a learner, and log entries that are already in the fold are no-ops.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
@@ -38,7 +39,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Pulls while this host is not a member and gets no appends from a leader. Ends with the node.
 pub(super) async fn pull_while_outside<R: AsyncRuntime>(node: Weak<Inner<R>>) {
-    let (mut turn, mut quiet) = (0, 0);
+    let (mut turn, mut quiet, mut failures) = (0, 0, 0);
     let mut logged_at: Option<Instant> = None;
     loop {
         let Some(inner) = node.upgrade() else { return };
@@ -52,13 +53,18 @@ pub(super) async fn pull_while_outside<R: AsyncRuntime>(node: Weak<Inner<R>>) {
             tokio::time::sleep(MEMBERSHIP_CHECK_INTERVAL).await;
             continue;
         }
-        let pause = match inner.pull(turn).await {
+        let pulled = inner.pull(turn, failures).await;
+        failures += usize::from(matches!(pulled, Ok(NextPull::OtherMember) | Err(_)));
+        let pause = match pulled {
             Ok(NextPull::More) => Duration::ZERO,
             Ok(NextPull::Later) => POLL_INTERVAL,
             Ok(NextPull::Quiet) => {
                 // A member whose apply hangs returns empty responses forever.
                 quiet += 1;
-                turn += usize::from(quiet % EMPTY_RESPONSES_MAX == 0);
+                if quiet % EMPTY_RESPONSES_MAX == 0 {
+                    // Not at each success, which would end the use of the only host that responds.
+                    (turn, failures) = (turn + 1, 0);
+                }
                 Duration::ZERO
             }
             Ok(NextPull::OtherMember) => {
@@ -114,7 +120,7 @@ impl<R: AsyncRuntime> Inner<R> {
     /// Checks with a member whether this host still is one. A host that lost its slot while it was unreachable gets no
     /// more appends, so its own log would list it as a member forever (found by the simulation, seed 260).
     async fn check_membership(&self, turn: usize) {
-        let Some(source) = self.source(turn) else { return };
+        let Some(source) = self.source(turn, 0) else { return };
         let Some(outlook) = self.request_outlook(source).await else { return };
         let known = *self.raft.metrics().borrow_watched().membership_config.log_id();
         if outlook.ends_membership_of(self.host, known) {
@@ -190,9 +196,8 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    /// The host to pull from: the members, rotated by this host's ID, with the leader last, then every other known
-    /// host, because all members may have changed while this host was down.
-    fn source(&self, turn: usize) -> Option<Peer> {
+    /// The host to pull from. The members are rotated by this host's ID, with the leader last.
+    fn source(&self, turn: usize, failures: usize) -> Option<Peer> {
         let mut hosts: Vec<HostId> = Vec::new();
         if let Some(outlook) = &*self.outlook.borrow() {
             let leader = outlook.leader;
@@ -203,22 +208,23 @@ impl<R: AsyncRuntime> Inner<R> {
             hosts.extend(leader);
         }
         let fold = self.fold.borrow().clone();
-        let known = fold.state.hosts.iter().map(|(host, _)| *host);
-        for host in known.chain(self.config.peers.iter().map(|peer| peer.host)) {
-            if !hosts.contains(&host) {
-                hosts.push(host);
-            }
-        }
         let configured_address =
             |host| self.config.peers.iter().find(|peer| peer.host == host).map(|peer| peer.address.clone());
         let address = |host| self.addresses.address(host).or_else(|| configured_address(host));
-        let others = trusted_sources(&fold.state, self.host, hosts).into_iter();
-        let known: Vec<Peer> = others.filter_map(|host| Some(Peer { host, address: address(host)? })).collect();
-        known.get(turn % known.len().max(1)).cloned()
+        let peers = |hosts: Vec<HostId>| -> Vec<Peer> {
+            let trusted = trusted_sources(&fold.state, self.host, hosts).into_iter();
+            trusted.filter_map(|host| Some(Peer { host, address: address(host)? })).collect()
+        };
+        let others = || {
+            let known = fold.state.hosts.iter().map(|(host, _)| *host);
+            let mut seen: BTreeSet<HostId> = hosts.iter().copied().collect();
+            peers(known.chain(self.config.peers.iter().map(|peer| peer.host)).filter(|it| seen.insert(*it)).collect())
+        };
+        choose_source(&peers(hosts.clone()), others, turn, failures)
     }
 
-    async fn pull(self: &Arc<Self>, turn: usize) -> Result<NextPull, String> {
-        let source = self.source(turn).ok_or("no other host is known; join this host again")?;
+    async fn pull(self: &Arc<Self>, turn: usize, failures: usize) -> Result<NextPull, String> {
+        let source = self.source(turn, failures).ok_or("no other host is known; join this host again")?;
         let after = self.fold.borrow().head.seq;
         let wait = Duration::from_millis(self.config.timers.election_max_ms);
         let request = PullRequest { after, wait_ms: wait.as_millis() as u32 };
@@ -262,6 +268,21 @@ impl<R: AsyncRuntime> Inner<R> {
     }
 }
 
+/// Other hosts are tried only after every member has failed, because all members may have changed while this host was
+/// down. They alternate with the members, so that a large site does not delay the return to one that has recovered.
+fn choose_source<T: Clone>(members: &[T], others: impl FnOnce() -> Vec<T>, turn: usize, failures: usize) -> Option<T> {
+    let nth = |hosts: &[T], turn: usize| hosts.get(turn % hosts.len().max(1)).cloned();
+    if failures < members.len() {
+        return nth(members, turn);
+    }
+    match others() {
+        others if members.is_empty() => nth(&others, turn),
+        others if others.is_empty() => nth(members, turn),
+        others if turn.is_multiple_of(2) => nth(&others, turn / 2),
+        _ => nth(members, turn / 2),
+    }
+}
+
 /// Omits a witness, which could return forged batches.
 fn trusted_sources(state: &State, own: HostId, mut hosts: Vec<HostId>) -> Vec<HostId> {
     hosts.retain(|host| *host != own && !state.is_vote_only(*host));
@@ -276,6 +297,20 @@ fn error_message(error: impl std::fmt::Display) -> String {
 mod tests {
     use super::*;
     use crate::membership::tests::{alive, with_witness};
+
+    #[test]
+    fn other_hosts_are_tried_only_after_every_member_has_failed() {
+        let (members, others) = ([1, 2, 3, 4], || (5..=100).collect());
+        for first in 0..300 {
+            let after = |failures: usize| choose_source(&members, others, first + failures, failures).unwrap();
+            assert_eq!((0..4).map(after).collect::<BTreeSet<_>>(), members.into());
+            // However long all have failed, each member is tried again soon, and every host eventually.
+            assert!((50..58).map(after).collect::<BTreeSet<_>>().is_superset(&members.into()));
+            assert_eq!((4..200).map(after).collect::<BTreeSet<_>>().len(), 100);
+        }
+        assert_eq!(choose_source(&[], others, 1, 0), Some(6));
+        assert_eq!(choose_source(&members, Vec::new, 6, 9), Some(3));
+    }
 
     #[test]
     fn a_host_pulls_from_every_other_host_but_the_witness() {
