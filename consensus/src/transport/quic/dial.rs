@@ -238,7 +238,13 @@ impl Dialer {
             let why = "this host was removed from the site".to_owned();
             return Err(TransportError::Unreachable { host: to.host, why });
         }
-        let dialled = link.dial(to, &self.caller).await;
+        let is_joining = matches!(&*link.state(), LinkState::Dialling(..));
+        let deadline = Instant::now() + Duration::from_millis(super::IDLE_TIMEOUT_MS.into());
+        let mut dialled = link.dial(to, &self.caller).await;
+        if is_joining && dialled.is_err() {
+            // That handshake may have sent its last packet before this request, while the peer was still starting.
+            dialled = tokio::time::timeout_at(deadline, link.dial(to, &self.caller)).await.unwrap_or(dialled);
+        }
         dialled.map_err(|why| TransportError::Unreachable { host: to.host, why })
     }
 }
@@ -299,16 +305,38 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn an_unused_connection_closes_after_its_last_stream_and_the_next_request_reconnects() {
+    fn identities() -> [Identity; 2] {
         let now_ms = 1_763_000_000_000;
         let ca = ClusterCa::create(SiteId(uuid::Uuid::from_u128(7)), now_ms).unwrap();
-        let [client, server] = [HostId(1), HostId(2)].map(|host| {
+        [HostId(1), HostId(2)].map(|host| {
             let key = HostKey::generate().unwrap();
             let issued = ca.sign_request(&key.signing_request().unwrap(), host, &[], now_ms).unwrap();
-            let identity = Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem()).unwrap();
-            QuicTransport::listen(identity, ([127, 0, 0, 1], 0).into(), &TransportKeys::generate(&RealEntropy)).unwrap()
-        });
+            Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem()).unwrap()
+        })
+    }
+
+    fn listen(identity: Identity, address: SocketAddr) -> Arc<QuicTransport> {
+        QuicTransport::listen(identity, address, &TransportKeys::generate(&RealEntropy)).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_request_reaches_a_peer_that_started_during_an_earlier_handshake() {
+        let [client, server] = identities();
+        let client = listen(client, ([127, 0, 0, 1], 0).into());
+        let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        let to = Peer { host: HostId(2), address: address.to_string() };
+        // The handshake outlasts the request. Its last packet leaves after about 1 s, and it fails after 1.5 s.
+        client.call(to.clone(), Channel::Ping, Bytes::new(), Duration::from_millis(1200)).await.unwrap_err();
+        drop(silent);
+        let server = listen(server, address);
+        server.serve(Arc::new(Echo));
+        client.call(to, Channel::Ping, Bytes::new(), TIMEOUT).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_unused_connection_closes_after_its_last_stream_and_the_next_request_reconnects() {
+        let [client, server] = identities().map(|it| listen(it, ([127, 0, 0, 1], 0).into()));
         server.serve(Arc::new(Echo));
         let to = Peer { host: HostId(2), address: server.local_address().unwrap().to_string() };
         let ping = || client.call(to.clone(), Channel::Ping, Bytes::new(), TIMEOUT);
