@@ -3,6 +3,7 @@
 //!
 //! The request outlives a restart of either process. A watchdog of an older release never acknowledges it.
 
+use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,6 +16,8 @@ use crate::guests::Guests;
 
 const REQUEST: &str = "terms.json";
 const ACKNOWLEDGEMENT: &str = "terms-applied.json";
+/// Locked by the process that wrote the acknowledgement, which is void without it: an older release may have replaced it.
+const LOCK: &str = "terms.lock";
 
 /// Timers that are shorter than the default ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +64,9 @@ impl TermsFiles {
     /// The longest time from a ping to the reset, if the watchdog enforces exactly these terms.
     pub fn acknowledged_timeout_ms(&self, terms: &WatchdogTerms) -> Option<u32> {
         let acknowledgement: Acknowledgement = self.read(ACKNOWLEDGEMENT).ok()??;
-        (acknowledgement.terms == *terms).then_some(acknowledgement.timeout_ms)
+        let lock = File::open(self.directory.join(LOCK)).ok()?;
+        let is_alive = matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
+        (is_alive && acknowledgement.terms == *terms).then_some(acknowledgement.timeout_ms)
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
@@ -93,12 +98,14 @@ pub(crate) struct TermsSwitch {
     requested: Option<WatchdogTerms>,
     /// Whether the device, the guests and the acknowledgement match `requested`.
     is_applied: bool,
+    lock: Option<File>,
 }
 
 impl TermsSwitch {
     /// Gives `guests` the requested timers at once, because the log may already rely on them.
     pub(crate) fn new(run_dir: &Path, guests: &Guests) -> TermsSwitch {
-        let mut switch = TermsSwitch { files: TermsFiles::new(run_dir), requested: None, is_applied: false };
+        let mut switch =
+            TermsSwitch { files: TermsFiles::new(run_dir), requested: None, is_applied: false, lock: None };
         switch.read_request();
         guests.set_terms(switch.requested.as_ref());
         switch
@@ -136,10 +143,21 @@ impl TermsSwitch {
             tracing::info!(drain_ms = terms.drain_ms, ?timeout, "switched to the timers of the failover profile");
             Acknowledgement { terms, timeout_ms: timeout.as_millis() as u32 }
         });
-        if let Err(error) = self.files.replace(ACKNOWLEDGEMENT, acknowledgement.as_ref()) {
+        let written = self.files.replace(ACKNOWLEDGEMENT, acknowledgement.as_ref());
+        if let Err(error) = written.and_then(|()| if acknowledgement.is_some() { self.hold_lock() } else { Ok(()) }) {
             tracing::error!(directory = %self.files.directory.display(), "cannot acknowledge the failover profile: {error}");
             self.is_applied = false;
         }
+    }
+
+    /// Never waits, because that would delay a ping.
+    fn hold_lock(&mut self) -> io::Result<()> {
+        if self.lock.is_none() {
+            let lock = File::create(self.files.directory.join(LOCK))?;
+            lock.try_lock()?;
+            self.lock = Some(lock);
+        }
+        Ok(())
     }
 }
 
@@ -196,6 +214,9 @@ mod tests {
         let mut switch = TermsSwitch::new(run_dir.path(), &guests);
         assert_eq!(guests.drain_ns(), 2_000_000_000, "before the device is armed");
         assert_eq!(iterate(&mut switch, &guests, false), Some(5));
+        assert_eq!(files.acknowledged_timeout_ms(&terms(7)), Some(6_000));
+        drop(switch);
+        assert_eq!(files.acknowledged_timeout_ms(&terms(7)), None, "its successor may be of an older release");
 
         TermsSwitch::new(run_dir.path(), &guests).apply(false, &guests, |_| Err(io::Error::other("no such device")));
         assert_eq!(files.acknowledged_timeout_ms(&terms(7)), None);

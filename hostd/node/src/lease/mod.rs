@@ -262,7 +262,9 @@ impl Sender {
         // Record the time before sending, so that the deadline may be early but never late.
         self.record.send(nonce, Boottime::of(clock.as_ref()));
         self.counters.sent.fetch_add(1, Ordering::Relaxed);
-        let response = self.cluster.peer_call(leader, HEARTBEAT, heartbeat.encode(), self.config.heartbeat).await;
+        // One lost response must not use up a short lease, whatever interval is configured.
+        let timeout = self.config.heartbeat.min(2 * self.heartbeat_interval());
+        let response = self.cluster.peer_call(leader, HEARTBEAT, heartbeat.encode(), timeout).await;
         let response = match response {
             Ok(body) => GrantResponse::decode(&body),
             Err(error) => {
