@@ -206,7 +206,8 @@ async fn follow_loop(database: &Database, client: &Client, keep: Retention) {
 }
 
 /// Pulls the hosts' samples and aggregates them, forever.
-async fn statistics_loop(database: &Database, client: &Client, keep: Retention, sqlite_file: Option<&Path>) {
+async fn statistics_loop(database: &Database, client: &Client, keep: Retention, database_url: &str) {
+    let sqlite_file = database_url.strip_prefix("sqlite:").map(Path::new);
     let (mut pull, mut last_error) = (Pull::default(), String::new());
     loop {
         let measured = async {
@@ -215,7 +216,9 @@ async fn statistics_loop(database: &Database, client: &Client, keep: Retention, 
                 pull.once(database, client).await?;
             }
             // Also when space is low, because aggregation deletes expired rows.
-            database.aggregate(now_ms(), keep).await.and(free_space)
+            database.aggregate(now_ms(), keep).await.and(free_space)?;
+            // Not earlier, because a database that has just resumed lacks the samples of some hosts.
+            StandbyNotice::of(database_url).remove()
         };
         let result = measured.await;
         log_once(&mut last_error, "cannot update the statistics", result);
@@ -251,10 +254,9 @@ fn connect(connection: &Connection) -> anyhow::Result<Client> {
 /// Records and serves the history. Returns only if the database cannot be opened.
 async fn record(args: &Args, client: &Client) -> anyhow::Result<()> {
     let (database, keep) = (Database::open(&args.database, true).await?, args.keep.times());
-    StandbyNotice::of(&args.database).remove()?;
     tokio::join!(
         follow_loop(&database, client, keep),
-        statistics_loop(&database, client, keep, args.database.strip_prefix("sqlite:").map(Path::new)),
+        statistics_loop(&database, client, keep, &args.database),
         serve_charts_loop(&database, &args.database, &args.connection)
     );
     Ok(())

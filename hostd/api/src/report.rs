@@ -186,7 +186,7 @@ impl WarehouseStatus {
     /// Orders warehouses for a report: the one with the lowest value has the most of its period.
     pub fn shortfall(&self, head: Seq, to_ms: u64) -> impl Ord + use<> {
         let missing_commits = head.0.saturating_sub(self.seq.0);
-        (missing_commits, self.missing_ms.saturating_add(self.stale_ms(to_ms)), self.is_catching_up)
+        (self.missing_ms.saturating_add(self.stale_ms(to_ms)), self.is_catching_up, missing_commits)
     }
 
     fn stale_ms(&self, to_ms: u64) -> u64 {
@@ -277,7 +277,8 @@ mod tests {
         let new = WarehouseStatus { missing_ms: 72 * 3_600_000, missing_until_ms: 72 * 3_600_000, ..complete };
         assert!(new.lag(head, now_ms).unwrap().message.contains("history before 1970-01-04T00:00:00Z"));
         assert!(starting.lag(head, now_ms).unwrap().message.contains("the samples of every host"));
-        let ranks = [complete, starting, stale, new].map(|it| it.shortfall(head, now_ms));
+        let behind = WarehouseStatus { seq: Seq(6), ..complete };
+        let ranks = [complete, behind, starting, stale, new].map(|it| it.shortfall(head, now_ms));
         assert!(ranks.is_sorted_by(|better, worse| better < worse));
     }
 }
