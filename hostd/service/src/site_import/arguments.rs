@@ -112,7 +112,8 @@ impl Invocation {
         if let Some(mib) = request.bandwidth_mib {
             it.option("bandwidth", format!("{mib}MiB/s"));
         }
-        let prompts = matches!(request.step, SiteImportStep::Cutover | SiteImportStep::Rollback | SiteImportStep::Finish);
+        let prompts =
+            matches!(request.step, SiteImportStep::Cutover | SiteImportStep::Rollback | SiteImportStep::Finish);
         let flags = [
             ("--json-lines", true),
             ("--yes", prompts),
