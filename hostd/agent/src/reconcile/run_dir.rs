@@ -132,7 +132,8 @@ impl RunDir {
         if !self.lock_file().exists() {
             return Ok(false);
         }
-        Ok(self.try_lock()?.is_none())
+        // Closing is not enough: a child that another thread has just forked would keep the lock until its exec.
+        Ok(self.try_lock()?.map(|lock| lock.file.unlock()).is_none())
     }
 
     /// Exists while the VMM is receiving a guest, and contains the migration id.

@@ -219,9 +219,14 @@ impl Server {
 
     /// The running server's.
     fn pid(&self) -> Option<Pid> {
-        let text =
-            matches!(self.try_lock(), Ok(None)).then(|| fs::read_to_string(self.directory.join("lock")))?.ok()?;
+        let text = self.is_running().then(|| fs::read_to_string(self.directory.join("lock")))?.ok()?;
         Pid::from_raw(text.trim().parse().ok()?)
+    }
+
+    fn is_running(&self) -> bool {
+        // Closing is not enough: a child that another thread has just forked would keep the lock until its exec, and
+        // the server would seem to run.
+        matches!(self.try_lock().map(|lock| lock.map(|file| file.unlock())), Ok(None))
     }
 
     fn stop(&mut self) -> Result {
@@ -232,7 +237,7 @@ impl Server {
                 .during("stop the DHCP and DNS server")?;
         }
         let deadline = Instant::now() + EXIT_TIMEOUT;
-        while matches!(self.try_lock(), Ok(None)) && Instant::now() < deadline {
+        while self.is_running() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(5));
         }
         Ok(())
