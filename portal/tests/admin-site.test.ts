@@ -106,6 +106,31 @@ test("the voters are set, and fencing is disarmed and armed", async () => {
   await admin.dismiss("Done");
 });
 
+test("the failover profile is set, and the history hosts are those of the CLI", async () => {
+  await admin.open("/site");
+  for (const [label, profile] of [
+    ["Fast: about 15 s", "fast"],
+    ["Default: about 30 s", "default"],
+  ] as const) {
+    await admin.click("Set failover profile");
+    await admin.fill({ "Failover profile": [label] });
+    await admin.inspect(`failover-${profile}`);
+    await admin.submit();
+    await admin.page.getByRole("main").getByText(label).waitFor();
+  }
+  assert.deepEqual(eventData("FailoverProfileChanged"), [{ profile: "fast" }, { profile: "default" }]);
+
+  await admin.click("Check history");
+  await admin.dialog.getByText("Elected", { exact: true }).first().waitFor();
+  const items = admin.json<{ host_name: string; state: string }[]>("site history");
+  assert.ok(items.length > 0);
+  for (const { host_name, state } of items) {
+    assert.match(await admin.dialog.innerText(), new RegExp(`${host_name}\\s+Elected\\s+${state}`, "i"));
+  }
+  await admin.inspect("history-hosts");
+  await admin.dismiss("Done");
+});
+
 test("state digests differ only if their hosts are at the same seq", () => {
   const at = (seq: number, digest: string, head_hash = "h") => ({
     host: 1,

@@ -11,6 +11,17 @@ export const siteInEnglish = {
   voterCounts: { 3: "3: tolerates one host failure", 5: "5: tolerates two host failures" },
   votersHelp: "A site with fewer than five hosts has at most three voters, and one with fewer than three hosts has one.",
 
+  history: {
+    title: "History hosts",
+    check: "Check history",
+    help: "Three elected hosts keep the history, and every host serves reports from it.",
+    role: "Role",
+    elected: "Elected",
+    notElected: "Not elected",
+    state: "State",
+    states: { complete: "Complete", incomplete: "Incomplete", unavailable: "Unavailable" },
+  },
+
   failover: {
     title: "Failover time",
     set: "Set failover profile",

@@ -13,6 +13,17 @@ export const siteInKorean: typeof siteInEnglish = {
   voterCounts: { 3: "3: 호스트 1대의 장애 허용", 5: "5: 호스트 2대의 장애 허용" },
   votersHelp: "호스트가 5대 미만이면 투표 호스트는 최대 3대이고, 3대 미만이면 1대입니다.",
 
+  history: {
+    title: "이력 호스트",
+    check: "이력 확인",
+    help: "선출된 호스트 세 대가 이력을 보관하며, 보고서는 모든 호스트에서 볼 수 있습니다.",
+    role: "역할",
+    elected: "선출됨",
+    notElected: "선출되지 않음",
+    state: "상태",
+    states: { complete: "완전함", incomplete: "불완전함", unavailable: "사용 불가" },
+  },
+
   failover: {
     title: "페일오버 시간",
     set: "페일오버 프로필 설정",

@@ -8,6 +8,7 @@ import { SiteCertificate } from "../site-settings/certificate.tsx";
 import { Diagnostics } from "../site-settings/diagnostics.tsx";
 import { Failover } from "../site-settings/failover.tsx";
 import { Fencing } from "../site-settings/fencing.tsx";
+import { HistoryHosts } from "../site-settings/history.tsx";
 import { Quorum } from "../site-settings/quorum.tsx";
 import { Upgrade } from "../site-settings/upgrade.tsx";
 import { Webhooks } from "../site-settings/webhooks.tsx";
@@ -21,6 +22,7 @@ export function SiteSettingsPage() {
     [texts.failover.set, "quorate site set --failover-profile fast"],
     [texts.startUpgrade, "quorate site upgrade --wait"],
     [texts.webhooks.create, "quorate webhook set NAME URL"],
+    [texts.history.check, "quorate site history"],
     [texts.compare, "quorate state digest"],
     [texts.downloadBundle, "quorate support collect"],
   ] as const;
@@ -30,7 +32,8 @@ export function SiteSettingsPage() {
         <div>
           <Quorum />
           <Upgrade />
-          <Fencing />{" "}
+          <Fencing />
+          {pointInTime === null && <HistoryHosts />}
         </div>
         <div>
           <Failover />
