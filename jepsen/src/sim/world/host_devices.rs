@@ -18,9 +18,7 @@ impl World {
         let guests = self.hosts.len() - 1;
         self.create_mapping();
         self.define_vms_with_devices(0..guests);
-        self.until("the guests with devices run", |world| {
-            world.running_guests() == guests && world.voters().len() >= 3
-        });
+        self.until("the guests with devices run", |world| world.running_guests() == guests && world.tolerates_a_loss());
         let Some(host) = self.hosts.values().position(|it| !it.hardware.machine().vmms.is_empty()) else { return };
         // The fault lasts until `end_due`.
         self.inject(&Fault::PowerCut { host, for_ms: 1, seed: self.seed });
@@ -28,6 +26,12 @@ impl World {
         self.until("it restarts on the device of another host", |world| world.running_guests() == guests);
         self.end_due(true);
         self.define_vms_with_devices(guests..guests + 2);
+    }
+
+    /// Until the change to three voters is complete, each commit still needs the first one.
+    fn tolerates_a_loss(&self) -> bool {
+        let membership = self.leader().and_then(|id| self.hosts.get(&id)?.hostd()?.node.membership());
+        membership.is_some_and(|it| it.voters.len() >= 3 && !it.is_changing && it.joint.is_none())
     }
 
     fn create_mapping(&mut self) {
