@@ -10,6 +10,7 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use comfy_table::{CellAlignment, Table};
 
 use super::Peer;
+use super::cost::Cost;
 use super::load::{self, Load, LoadResult, Work};
 use super::site::{Kind, Site};
 
@@ -42,7 +43,8 @@ pub async fn run(rounds: &Rounds, work: Work, dir: &Path, peer: Option<Peer>) ->
             let site = Arc::new(Site::start(row.kind, dir).await?);
             let (warm_up, measure) = (Duration::from_secs(2), Duration::from_secs(rounds.seconds));
             let load = Load { clients: row.clients, work, warm_up, measure, pace: None };
-            row.take(round, load::put(&site, load).await?, &site);
+            let (measured, cost) = tokio::join!(load::put(&site, load), Cost::during(load, site.processes()));
+            row.take(round, measured?, cost, &site);
         }
     }
     comparison.print(match work {
@@ -56,11 +58,12 @@ struct Row {
     clients: usize,
     kind: Kind,
     rounds: Vec<LoadResult>,
+    costs: Vec<[f64; 3]>,
 }
 
 impl Row {
     /// Records and prints a round.
-    fn take(&mut self, round: usize, measured: LoadResult, site: &Site) {
+    fn take(&mut self, round: usize, measured: LoadResult, cost: Cost, site: &Site) {
         eprintln!(
             "round {round}: {:<8} {:>4} clients: {:>8.0}/s, p50 {:.2} ms, p99 {:.2} ms, {} errors, {:.0} MiB resident",
             self.kind.name(),
@@ -71,6 +74,7 @@ impl Row {
             measured.errors,
             site.resident_mib().into_iter().fold(0.0, f64::max),
         );
+        self.costs.push(cost.each(measured.answers));
         self.rounds.push(measured);
     }
 
@@ -97,7 +101,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 
 impl Comparison {
     fn new(clients: &[usize], kinds: &[Kind]) -> Comparison {
-        let row = |clients, kind| Row { clients, kind, rounds: Vec::new() };
+        let row = |clients, kind| Row { clients, kind, rounds: Vec::new(), costs: Vec::new() };
         let rows = clients.iter().flat_map(|clients| kinds.iter().map(|kind| row(*clients, *kind)));
         Comparison { rows: rows.collect(), kinds: kinds.len() }
     }
@@ -117,19 +121,12 @@ impl Comparison {
     fn print(&self, rate: &str) {
         let mut table = Table::new();
         table.load_preset(ASCII_MARKDOWN);
-        table.set_header([
-            "clients",
-            "site",
-            rate,
-            "p50 ms",
-            "p99 ms",
-            "errors",
-            "rate vs. peer (min, max)",
-            "p99 vs. peer",
-        ]);
+        let titles =
+            ["clients", "site", rate, "p50 ms", "p99 ms", "errors", "rate vs. peer (min, max)", "p99 vs. peer"];
+        table.set_header(titles.into_iter().chain(Cost::TITLES));
         for (index, row) in self.rows.iter().enumerate() {
             let peer = (row.kind == Kind::Quorate && self.kinds > 1).then(|| &self.rows[index + 1]);
-            table.add_row([
+            let cells = [
                 row.clients.to_string(),
                 row.kind.name().to_owned(),
                 format!("{:.0}", row.of(LoadResult::rate)),
@@ -138,9 +135,10 @@ impl Comparison {
                 row.rounds.iter().map(|measured| measured.errors).sum::<u64>().to_string(),
                 peer.map_or_else(String::new, |peer| ratios(row, peer)),
                 peer.map_or_else(String::new, |peer| format!("{:.2}", row.p99() / peer.p99())),
-            ]);
+            ];
+            table.add_row(cells.into_iter().chain(median_costs(&row.costs)));
         }
-        for column in [0, 2, 3, 4, 5] {
+        for column in [0, 2, 3, 4, 5, 8, 9, 10] {
             if let Some(column) = table.column_mut(column) {
                 column.set_cell_alignment(CellAlignment::Right);
             }
@@ -149,13 +147,18 @@ impl Comparison {
     }
 }
 
-/// Median, minimum and maximum of the per-round throughput ratios.
+pub(crate) fn median_costs(rounds: &[[f64; 3]]) -> [String; 3] {
+    std::array::from_fn(|column| format!("{:.1}", median(rounds.iter().map(|costs| costs[column]).collect())))
+}
+
 fn ratios(own: &Row, peer: &Row) -> String {
-    let mut ratios: Vec<f64> =
-        own.rounds.iter().zip(&peer.rounds).map(|(own, peer)| own.rate() / peer.rate()).collect();
-    ratios.sort_by(f64::total_cmp);
-    match (ratios.first(), ratios.last()) {
-        (Some(least), Some(most)) => format!("{:.2} ({least:.2}, {most:.2})", median(ratios.clone())),
+    median_and_range(own.rounds.iter().zip(&peer.rounds).map(|(own, peer)| own.rate() / peer.rate()).collect())
+}
+
+pub(crate) fn median_and_range(mut values: Vec<f64>) -> String {
+    values.sort_by(f64::total_cmp);
+    match (values.first(), values.last()) {
+        (Some(least), Some(most)) => format!("{:.2} ({least:.2}, {most:.2})", median(values.clone())),
         _ => String::new(),
     }
 }

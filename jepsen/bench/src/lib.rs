@@ -16,6 +16,7 @@
 
 pub mod carry;
 pub mod compare;
+mod cost;
 pub mod etcd;
 pub mod failover;
 pub mod followers;

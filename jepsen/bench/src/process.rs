@@ -39,6 +39,21 @@ pub fn thread_cpu_time() -> anyhow::Result<std::time::Duration> {
     Ok(nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now()?.into())
 }
 
+/// CPU time of a process. Unlike the ticks in `stat`, this clock resolves the microseconds of an idle one.
+pub(crate) fn cpu_time(process: u32) -> Option<std::time::Duration> {
+    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(process.try_into().ok()?)).ok()?;
+    Some(clock.now().ok()?.into())
+}
+
+/// Voluntary and involuntary context switches of the threads that a process has now.
+pub(crate) fn context_switches(process: u32) -> u64 {
+    let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+    let count = |status: String| -> u64 {
+        status.lines().filter_map(|line| line.split_once("ctxt_switches:")?.1.trim().parse::<u64>().ok()).sum()
+    };
+    threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok()).map(count).sum()
+}
+
 /// Peak resident memory of a process.
 pub fn peak_mib(process: u32) -> Option<f64> {
     memory_mib(process, "VmHWM:")

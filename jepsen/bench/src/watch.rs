@@ -1,18 +1,22 @@
 //! Watchers under commit load: the number of delivered events, and their latency from the client's request.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
 use comfy_table::presets::ASCII_MARKDOWN;
 use comfy_table::{CellAlignment, Table};
 use hdrhistogram::Histogram;
-use tokio::sync::mpsc;
 
 use super::Peer;
-use super::load::{self, Load, Work};
+use super::compare::{median_and_range, median_costs};
+use super::cost::Cost;
+use super::load::{self, Load, LoadResult, Work};
 use super::site::{Kind, Site};
+
+/// A round ends when no event has arrived for this long.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct WatchArgs {
@@ -36,59 +40,80 @@ pub struct WatchArgs {
 pub async fn run(args: &WatchArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Result<()> {
     let mut table = Table::new();
     table.load_preset(ASCII_MARKDOWN);
-    table.set_header(["round", "watchers", "site", "commits/s", "delivered", "due", "p50 ms", "p99 ms"]);
-    for round in 1..=args.rounds {
-        for &watchers in &args.watchers {
-            for kind in Kind::beside(peer) {
-                let site = Arc::new(Site::start(kind, dir).await?);
-                let (lag_tx, mut lags) = mpsc::channel(1 << 16);
-                let mut tasks = tokio::task::JoinSet::new();
-                for watcher in 0..watchers {
-                    let mut payloads = site.watch(watcher).await?;
-                    let lag_tx = lag_tx.clone();
-                    tasks.spawn(async move {
-                        while let Some(payload) = payloads.recv().await {
-                            let Some(sent_ns) = load::sent_ns(&payload) else { continue };
-                            if lag_tx.send(load::now_ns().saturating_sub(sent_ns)).await.is_err() {
-                                return;
-                            }
-                        }
-                    });
+    let titles = ["watchers", "site", "commits/s", "delivered", "due", "p50 ms", "p99 ms", "p99 vs. peer"];
+    table.set_header(titles.into_iter().chain(Cost::TITLES));
+    for &watchers in &args.watchers {
+        let mut rows: Vec<(Kind, Vec<Round>)> = Kind::beside(peer).into_iter().map(|kind| (kind, Vec::new())).collect();
+        for round in 1..=args.rounds {
+            for turn in 0..rows.len() {
+                let index = (round + turn) % rows.len();
+                let (kind, rounds) = &mut rows[index];
+                let measured = Round::measure(args, watchers, Site::start(*kind, dir).await?).await?;
+                eprintln!("round {round}: {:<8} {watchers} watchers: p99 {:.1} ms", kind.name(), measured.ms_at(0.99));
+                rounds.push(measured);
+            }
+        }
+        for (index, (kind, rounds)) in rows.iter().enumerate() {
+            let range = |of: fn(&Round) -> f64| median_and_range(rounds.iter().map(of).collect());
+            let of_peer = rows.get(index + 1).map_or(&[][..], |(_, rounds)| rounds);
+            let ratios = rounds.iter().zip(of_peer).map(|(own, peer)| own.ms_at(0.99) / peer.ms_at(0.99));
+            let cells = [
+                watchers.to_string(),
+                kind.name().to_owned(),
+                range(|round| round.commits.rate()),
+                rounds.iter().map(|round| round.lag_us.len()).sum::<u64>().to_string(),
+                rounds.iter().map(|round| round.commits.answers * watchers as u64).sum::<u64>().to_string(),
+                range(|round| round.ms_at(0.5)),
+                range(|round| round.ms_at(0.99)),
+                median_and_range(ratios.collect()),
+            ];
+            let costs: Vec<_> = rounds.iter().map(|round| round.cost.each(round.lag_us.len())).collect();
+            table.add_row(cells.into_iter().chain(median_costs(&costs)));
+        }
+    }
+    table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
+    println!("{table}");
+    Ok(())
+}
+
+struct Round {
+    commits: LoadResult,
+    /// From the request until the delivery, for each event and watcher.
+    lag_us: Histogram<u64>,
+    cost: Cost,
+}
+
+impl Round {
+    async fn measure(args: &WatchArgs, watchers: usize, site: Site) -> anyhow::Result<Round> {
+        let (site, lag_us) = (Arc::new(site), Arc::new(Mutex::new(Histogram::<u64>::new(3)?)));
+        let mut tasks = tokio::task::JoinSet::new();
+        for watcher in 0..watchers {
+            let (mut payloads, lag_us) = (site.watch(watcher).await?, lag_us.clone());
+            tasks.spawn(async move {
+                while let Some(payload) = payloads.recv().await {
+                    let Some(sent_ns) = load::sent_ns(&payload) else { continue };
+                    let lag = load::now_ns().saturating_sub(sent_ns) / 1000;
+                    // The histogram resizes itself, so it accepts any value.
+                    let _ = lag_us.lock().unwrap_or_else(PoisonError::into_inner).record(lag);
                 }
-                let counting = tokio::spawn(async move {
-                    let mut took_us = Histogram::<u64>::new(3)?;
-                    // Until nothing more comes.
-                    while let Ok(Some(lag_ns)) = tokio::time::timeout(Duration::from_secs(3), lags.recv()).await {
-                        took_us.record(lag_ns / 1000)?;
-                    }
-                    anyhow::Ok(took_us)
-                });
-                let measure = Duration::from_secs(args.seconds);
-                let pace = args.rate.map(|rate| Duration::from_secs(args.clients as u64) / rate.max(1));
-                let work = Work::Commit { bytes: 256 };
-                let load = Load { clients: args.clients, work, warm_up: Duration::ZERO, measure, pace };
-                let written = load::put(&site, load).await?;
-                let took_us = counting.await??;
-                tasks.abort_all();
-                let ms = |quantile| took_us.value_at_quantile(quantile) as f64 / 1000.0;
-                table.add_row([
-                    round.to_string(),
-                    watchers.to_string(),
-                    kind.name().to_owned(),
-                    format!("{:.0}", written.rate()),
-                    took_us.len().to_string(),
-                    (written.answers * watchers as u64).to_string(),
-                    format!("{:.1}", ms(0.5)),
-                    format!("{:.1}", ms(0.99)),
-                ]);
+            });
+        }
+        let measure = Duration::from_secs(args.seconds);
+        let pace = args.rate.map(|rate| Duration::from_secs(args.clients as u64) / rate.max(1));
+        let work = Work::Commit { bytes: 256 };
+        let load = Load { clients: args.clients, work, warm_up: Duration::ZERO, measure, pace };
+        let (commits, cost) = tokio::join!(load::put(&site, load), Cost::during(load, site.processes()));
+        let delivered = || lag_us.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        loop {
+            let before = delivered();
+            tokio::time::sleep(QUIET_PERIOD).await;
+            if delivered().len() == before.len() {
+                return Ok(Round { commits: commits?, lag_us: before, cost });
             }
         }
     }
-    for column in [0, 1, 3, 4, 5, 6, 7] {
-        if let Some(column) = table.column_mut(column) {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
+
+    fn ms_at(&self, quantile: f64) -> f64 {
+        self.lag_us.value_at_quantile(quantile) as f64 / 1000.0
     }
-    println!("{table}");
-    Ok(())
 }

@@ -11,7 +11,7 @@ use hostd_api::status::Role;
 
 use super::hosts::{Host, Hosts};
 use super::processes::{command_line, pids};
-use crate::process::anonymous_mib;
+use crate::process::{anonymous_mib, cpu_time};
 
 /// `USER_HZ` is 100 on Linux.
 const TICK_MS: f64 = 10.0;
@@ -174,9 +174,7 @@ fn snmp_counter(snmp: &str, protocol: &str, field: &str) -> Option<f64> {
 
 /// The CPU time of a process, and of its children that have exited, such as `nft`.
 fn cpu_ms(pid: u32) -> Option<f64> {
-    // Unlike the ticks in `stat`, this clock resolves the microseconds of an idle VMM.
-    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.try_into().ok()?)).ok()?;
-    let own = std::time::Duration::from(clock.now().ok()?);
+    let own = cpu_time(pid)?;
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // `cutime` and `cstime` are fields 16 and 17, and the first number after the name is field 4.
     let children: f64 = numbers(stat.rsplit_once(')')?.1).skip(12).take(2).sum();
