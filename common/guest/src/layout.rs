@@ -106,8 +106,9 @@ impl From<&Level1Disk> for Disk {
 impl Level1Spec {
     /// The part of the spec that this layout can represent.
     fn of(spec: &VmSpec) -> Option<Level1Spec> {
-        let VmSpec { vcpus, memory_mib, kernel, initrd, cmdline, disks, highly_available, release, .. } = spec.clone();
-        let disks = disks.iter().map(Level1Disk::of).collect::<Option<Vec<_>>>()?;
+        let VmSpec { vcpus, memory_mib, highly_available, release, .. } = *spec;
+        let disks = spec.disks.iter().map(Level1Disk::of).collect::<Option<Vec<_>>>()?;
+        let (kernel, initrd, cmdline) = (spec.kernel.clone(), spec.initrd.clone(), spec.cmdline.clone());
         Some(Level1Spec { vcpus, memory_mib, kernel, initrd, cmdline, disks, highly_available, release })
     }
 }

@@ -47,6 +47,51 @@ pub use spec::*;
 pub use sysprep::Sysprep;
 pub use tagged::TAGGED_FIELDS_LEVEL;
 
+/// `==` calls `memcmp` for empty values too. Their pointers dangle, which costs its AVX-512 version a suppressed page
+/// fault, and each encoding of a spec compares dozens of them.
+fn same_bytes(one: &[u8], other: &[u8]) -> bool {
+    one.len() == other.len() && (one.is_empty() || one == other)
+}
+
+/// Implements `PartialEq` with [`same_bytes`] for a struct of texts. It does not compile unless all fields are listed.
+macro_rules! compare_texts {
+    ($name:ident { $($text:ident),+ $(; $other_field:ident)? }) => {
+        impl PartialEq for $name {
+            fn eq(&self, other: &$name) -> bool {
+                let $name { $($text,)+ $($other_field)? } = self;
+                $(*$other_field == other.$other_field &&)?
+                    $($crate::same_bytes($text.as_bytes(), other.$text.as_bytes()))&&+
+            }
+        }
+    };
+}
+use compare_texts;
+
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn values_that_differ_in_one_text_are_unequal() {
+        fn check<T: Default + PartialEq + serde::Serialize + serde::de::DeserializeOwned + std::fmt::Debug>() {
+            let fields = serde_json::to_value(T::default()).unwrap();
+            let texts: Vec<_> = fields.as_object().unwrap().iter().filter(|(_, value)| value.is_string()).collect();
+            assert!(!texts.is_empty());
+            for (field, _) in texts {
+                let with = |text: &str| serde_json::from_value::<T>(json!({ field: text })).unwrap();
+                for (one, other) in [("", ""), ("a", "a"), ("", "a"), ("a", ""), ("a", "b"), ("a", "ab")] {
+                    assert_eq!(with(one) == with(other), one == other, "{field}: {one:?}, {other:?}");
+                }
+            }
+        }
+        check::<Sysprep>();
+        check::<Smbios>();
+        assert_ne!(Smbios { uuid: Some(uuid::Uuid::nil()), ..Smbios::default() }, Smbios::default());
+    }
 }

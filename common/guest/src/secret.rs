@@ -8,8 +8,14 @@ use crate::VmSpec;
 
 /// A value that is encrypted with the site's key. JSON shows only [`GuestSecret::MASK`], so no response, event or
 /// backup has the ciphertext. The default is unset.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, Eq)]
 pub struct GuestSecret(Box<[u8]>);
+
+impl PartialEq for GuestSecret {
+    fn eq(&self, other: &GuestSecret) -> bool {
+        crate::same_bytes(&self.0, &other.0)
+    }
+}
 
 /// Shorter than any ciphertext.
 const REDACTED: [u8; 1] = [0];

@@ -9,7 +9,7 @@ use crate::VmId;
 /// The SMBIOS system information (type 1), by which licenses, inventories and cloud-init identify a machine. An empty
 /// string selects the default.
 // Stored by position as the value of one tag, so its fields never change.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Smbios {
     /// Unique in the site. Default: the ID of the VM.
@@ -27,6 +27,8 @@ pub struct Smbios {
     /// Default: none.
     pub family: String,
 }
+
+crate::compare_texts!(Smbios { manufacturer, product, version, serial, sku, family; uuid });
 
 impl Smbios {
     /// The limit of each string. SMBIOS 3 has none, and cloud-init reads URLs from the serial number.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Windows settings. They make up a generated unattend file, or replace the variables in the VM's own.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Sysprep {
     /// Windows gets at most 15 characters, and none after a period. Default: derived from the VM's name.
@@ -29,6 +29,20 @@ pub struct Sysprep {
     /// Default: `en-US`.
     pub user_locale: String,
 }
+
+crate::compare_texts!(Sysprep {
+    computer_name,
+    user,
+    domain,
+    domain_user,
+    organizational_unit,
+    organization,
+    time_zone,
+    input_locale,
+    system_locale,
+    ui_language,
+    user_locale
+});
 
 impl Sysprep {
     pub const MAX_VALUE_BYTES: usize = 512;

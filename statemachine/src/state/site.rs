@@ -223,8 +223,22 @@ pub enum TokenStatus {
 }
 
 /// An idempotency key within its scope, the actor who chose it: blake3 of both, so that a comparison follows no pointer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RememberedKey([u8; 32]);
+
+/// The order of the bytes. The first eight almost always decide it, without a call of `memcmp`.
+impl Ord for RememberedKey {
+    fn cmp(&self, other: &RememberedKey) -> std::cmp::Ordering {
+        let prefix = |key: &RememberedKey| key.0.first_chunk().copied().map(u64::from_be_bytes);
+        prefix(self).cmp(&prefix(other)).then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for RememberedKey {
+    fn partial_cmp(&self, other: &RememberedKey) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl RememberedKey {
     pub fn of(actor: &Actor, key: &str) -> RememberedKey {
@@ -257,3 +271,18 @@ pub enum Created {
 #[doc(hidden)]
 #[deprecated(note = "use `IdempotencyRecord`")]
 pub use self::IdempotencyRecord as Remembered;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Snapshots list the keys in this order.
+    #[test]
+    fn remembered_keys_have_the_order_of_their_bytes() {
+        let with_byte = |(at, value)| std::array::from_fn(|index| if index == at { value } else { 0 });
+        let keys: Vec<[u8; 32]> = (0..32).flat_map(|at| [(at, 1), (at, 255)]).map(with_byte).collect();
+        for (one, other) in keys.iter().flat_map(|one| keys.iter().map(move |other| (one, other))) {
+            assert_eq!(RememberedKey(*one).cmp(&RememberedKey(*other)), one.cmp(other));
+        }
+    }
+}
