@@ -38,7 +38,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
         self.inner.fold.borrow().clone()
     }
 
-    /// Changes after each applied log entry.
+    /// Always has the applied fold. Under sustained load, receivers are woken every 10 ms, not for each log entry.
     pub fn watch_fold(&self) -> watch::Receiver<Arc<Fold>> {
         self.inner.fold.clone()
     }
@@ -78,13 +78,16 @@ pub(super) async fn share_rounds<R: AsyncRuntime>(node: Weak<Inner<R>>, mut read
 
 impl<R: AsyncRuntime> Inner<R> {
     pub(super) async fn wait_applied(&self, seq: Seq, timeout: Duration) -> Result<Arc<Fold>, ReadError> {
-        let mut fold = self.fold.clone();
-        let reached = tokio::time::timeout(timeout, fold.wait_for(|fold| fold.head.seq >= seq)).await;
-        if let Ok(Ok(fold)) = reached {
-            return Ok(fold.clone());
+        if self.events.head() < seq {
+            // The head changes right after the fold, and its notifications are never delayed.
+            let mut head = self.events.watch_head();
+            let _ = tokio::time::timeout(timeout, head.wait_for(|head| *head >= seq)).await;
         }
-        let applied = self.fold.borrow().head.seq;
-        Err(ReadError::Lagging { applied, wanted: seq, after_ms: timeout.as_millis() as u64 })
+        let fold = self.fold.borrow().clone();
+        if fold.head.seq >= seq {
+            return Ok(fold);
+        }
+        Err(ReadError::Lagging { applied: fold.head.seq, wanted: seq, after_ms: timeout.as_millis() as u64 })
     }
 
     /// On the leader: confirms the leadership with a new round to a majority, then waits until the commit index is

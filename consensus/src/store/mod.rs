@@ -31,6 +31,7 @@ pub mod log_view;
 pub mod log_writer;
 pub mod memory_disk;
 pub mod meta;
+mod paced_sender;
 pub mod segments;
 pub mod single_member;
 pub mod snapshot;
@@ -212,7 +213,7 @@ impl Store {
             snapshots: snapshots.clone(),
             health: health.clone(),
             building: Arc::default(),
-            fold: fold_sender,
+            fold: paced_sender::PacedSender::new(fold_sender),
             head: head_sender,
         };
         Ok(Store { log, state_machine, events, fold, snapshots, snapshot_files, health, closing })

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::platform::{Blocking, Platform};
 use crate::store::StoreError;
 use crate::store::health::Health;
+use crate::store::paced_sender::PacedSender;
 use crate::store::segments::Segments;
 use crate::store::snapshot::{AppliedSinceSnapshot, AppliedState, SnapshotError, SnapshotHandle, Snapshots};
 use crate::tasks;
@@ -34,7 +35,7 @@ pub struct StateMachine {
     pub(super) health: Arc<Health>,
     /// Held while a puller writes a snapshot.
     pub(super) building: Arc<tokio::sync::Mutex<()>>,
-    pub(super) fold: watch::Sender<Arc<Fold>>,
+    pub(super) fold: PacedSender<Arc<Fold>>,
     pub(super) head: watch::Sender<Seq>,
 }
 
@@ -281,7 +282,7 @@ impl StateMachine {
 
     fn publish_fold(&self) {
         if self.fold.borrow().head != self.applied.fold.head {
-            self.fold.send_replace(Arc::new(self.applied.fold.clone()));
+            self.fold.send(Arc::new(self.applied.fold.clone()));
             self.head.send_replace(self.applied.fold.head.seq);
         }
     }

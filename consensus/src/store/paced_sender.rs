@@ -1,0 +1,118 @@
+//! A watch channel whose value is always current, but whose receivers are woken at a limited rate.
+//!
+//! Dozens of background tasks watch the fold. Under load, waking each of them for every log entry would cost more than
+//! the commit.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::tasks;
+
+/// The longest delay of a notification, and the time between two of them under sustained load.
+const INTERVAL: Duration = Duration::from_millis(10);
+/// Notifications without delay after a quiet period, so that the steps of a migration or a failover never wait.
+const BURST: u32 = 64;
+
+pub(super) struct PacedSender<T> {
+    sender: watch::Sender<T>,
+    pace: Arc<Mutex<Pace>>,
+}
+
+/// A token bucket.
+struct Pace {
+    /// When the bucket is full again.
+    full_at: Instant,
+    is_scheduled: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Notification {
+    Now,
+    At(Instant),
+    /// The scheduled notification covers this change too.
+    Scheduled,
+}
+
+impl Pace {
+    fn next(&mut self, now: Instant) -> Notification {
+        if self.is_scheduled {
+            return Notification::Scheduled;
+        }
+        self.full_at = self.full_at.max(now) + INTERVAL;
+        let delay = (self.full_at - now).saturating_sub(INTERVAL * BURST);
+        self.is_scheduled = !delay.is_zero();
+        if self.is_scheduled { Notification::At(now + delay) } else { Notification::Now }
+    }
+}
+
+impl<T: Send + Sync + 'static> PacedSender<T> {
+    pub(super) fn new(sender: watch::Sender<T>) -> PacedSender<T> {
+        PacedSender { sender, pace: Arc::new(Mutex::new(Pace { full_at: Instant::now(), is_scheduled: false })) }
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<T> {
+        self.sender.subscribe()
+    }
+
+    pub(super) fn borrow(&self) -> watch::Ref<'_, T> {
+        self.sender.borrow()
+    }
+
+    pub(super) fn send(&self, mut value: T) {
+        // The value comes first, so that a notification that is already scheduled cannot precede it. The old value is
+        // dropped after the channel's lock is released.
+        self.sender.send_if_modified(|current| {
+            std::mem::swap(current, &mut value);
+            false
+        });
+        let notification = self.pace.lock().unwrap_or_else(PoisonError::into_inner).next(Instant::now());
+        match notification {
+            Notification::Now => self.sender.send_modify(|_| ()),
+            Notification::At(due) => {
+                let (sender, pace) = (self.sender.clone(), self.pace.clone());
+                tasks::spawn_job("fold-notification", async move {
+                    tokio::time::sleep_until(due).await;
+                    pace.lock().unwrap_or_else(PoisonError::into_inner).is_scheduled = false;
+                    sender.send_modify(|_| ());
+                });
+            }
+            Notification::Scheduled => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_is_not_delayed_and_sustained_changes_share_notifications() {
+        let start = Instant::now();
+        let mut pace = Pace { full_at: start, is_scheduled: false };
+        assert!((0..BURST).all(|_| pace.next(start) == Notification::Now));
+        assert_eq!(pace.next(start), Notification::At(start + INTERVAL));
+        assert_eq!(pace.next(start), Notification::Scheduled);
+        pace.is_scheduled = false;
+        assert_eq!(pace.next(start + INTERVAL), Notification::At(start + 2 * INTERVAL));
+        pace.is_scheduled = false;
+        let after_quiet = start + INTERVAL * (BURST + 2);
+        assert!((0..BURST).all(|_| pace.next(after_quiet) == Notification::Now));
+    }
+
+    #[tokio::test]
+    async fn the_value_is_current_at_once_and_each_last_change_is_notified() {
+        let (sender, mut receiver) = watch::channel(0);
+        let sender = PacedSender::new(sender);
+        for round in 0..3 {
+            for value in round * 1000..(round + 1) * 1000 {
+                receiver.mark_unchanged();
+                sender.send(value);
+                assert_eq!(*receiver.borrow(), value);
+            }
+            tokio::time::timeout(Duration::from_secs(60), receiver.changed()).await.unwrap().unwrap();
+        }
+    }
+}
