@@ -22,9 +22,13 @@ use crate::metrics::Metrics;
 
 /// Events are combined into writes of about this size, because the overhead of a write exceeds the cost of its content.
 const WRITE_BYTES: usize = 16 << 10;
-/// Events that arrive in quick succession are collected for this long. The first event after an idle period is sent
-/// immediately.
+/// Events that arrive in quick succession are collected for this long. The first event after an idle period waits only
+/// for [`fan_out_delay`].
 const COALESCE_INTERVAL: Duration = Duration::from_millis(5);
+/// Less than one write to a reader takes, so that the delay stays below the duration of the writes that it can save.
+const DELAY_PER_READER: Duration = Duration::from_micros(6);
+/// With fewer readers, the delay would be below the timer's resolution.
+const MANY_READERS: u32 = 128;
 /// Batches that are read from the store at once.
 const READ_BATCHES: usize = 64;
 
@@ -112,6 +116,9 @@ impl<S: Source> Pump<S> {
                     return Err(Ending::Reached);
                 }
                 self.wait(frames, &mut head, marked).await?;
+                if let Some(delay) = fan_out_delay(self.metrics.events_subscribers.get()) {
+                    tokio::time::sleep(delay).await;
+                }
             } else if batches.len() > 1 {
                 // The reader is behind, so continue without a delay.
                 continue;
@@ -170,6 +177,13 @@ impl<S: Source> Pump<S> {
     }
 }
 
+/// Writing an event to many readers delays the commits that follow it, and each of those needs as many writes again.
+/// Waiting a moment lets concurrent commits share one write.
+fn fan_out_delay(readers: i64) -> Option<Duration> {
+    let readers = u32::try_from(readers).ok().filter(|readers| *readers >= MANY_READERS)?;
+    Some((DELAY_PER_READER * readers).min(COALESCE_INTERVAL))
+}
+
 /// Groups frames into writes.
 fn together(passing: &[PositionedFrame]) -> impl Iterator<Item = &[PositionedFrame]> {
     let mut bytes = 0;
@@ -187,10 +201,21 @@ fn together(passing: &[PositionedFrame]) -> impl Iterator<Item = &[PositionedFra
 fn joined(together: &[PositionedFrame]) -> Bytes {
     match together {
         [only] => only.bytes.clone(),
-        many => many.iter().flat_map(|framed| framed.bytes.iter().copied()).collect(),
+        many => many.iter().map(|framed| &framed.bytes[..]).collect::<Vec<_>>().concat().into(),
     }
 }
 
 fn stopping() -> Ending {
     Ending::Closed(outlet::stopping())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_many_readers_delay_an_event_and_the_delay_is_bounded() {
+        let delays = [0, 127, 500, 100_000].map(|readers| fan_out_delay(readers).map(|delay| delay.as_millis()));
+        assert_eq!(delays, [None, None, Some(3), Some(5)]);
+    }
 }
