@@ -27,6 +27,7 @@ use statemachine::mutant::{self, Mutant};
 use statemachine::state::{FailoverProfile, FailoverTerms, Host, Liveness, MigrationPhase};
 use vmm_control::{MAX_LEASE_NS, QUIESCE_TIMEOUT_NS};
 
+use super::clock_lag::ClockLagEvidence;
 use super::wire::{Grant, GrantRejection, Heartbeat};
 
 /// A time on this host's monotonic clock, counted from the start of the process.
@@ -40,6 +41,13 @@ const _: () = assert!(
 );
 /// Delay after a failed proposal about a host.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// A check that is this late, or a round that takes this long, means that the leader is stalled.
+pub(super) const STALL_THRESHOLD: Duration = Duration::from_secs(1);
+/// A check that is late by less than this has normal timer jitter.
+const JITTER_MAX: Duration = Duration::from_millis(100);
+/// A leader whose clock is further than this from the median transfers leadership (docs/design/hazards.md, *wrong
+/// clock*).
+const CLOCK_ERROR_MAX_MS: i64 = 2_000;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Timers {
@@ -125,8 +133,9 @@ struct HostState {
     condemned: bool,
     in_flight: Option<LivenessChange>,
     not_before: MonotonicTime,
-    /// The host's wall clock minus the leader's, at the last heartbeat.
+    /// The host's wall clock minus the leader's, at the last heartbeat. The heartbeat's delay lowers it.
     clock_offset_ms: i64,
+    clock_lag: ClockLagEvidence,
     /// The latest epoch for which a round started early.
     hurried: Option<Epoch>,
 }
@@ -134,6 +143,10 @@ struct HostState {
 impl HostState {
     fn silent_for(&self, elected: MonotonicTime, now: MonotonicTime) -> Duration {
         now.saturating_sub(self.last_heartbeat.or(self.last_seen_new).unwrap_or(elected))
+    }
+
+    fn clock_appears_behind(&self) -> bool {
+        self.clock_offset_ms < -CLOCK_ERROR_MAX_MS
     }
 }
 
@@ -228,6 +241,9 @@ impl LeaseManager {
         let known = session.hosts.entry(waiting.heartbeat.host).or_default();
         known.last_heartbeat = Some(now);
         known.clock_offset_ms = (i128::from(waiting.heartbeat.wall_ms) - i128::from(wall_ms)) as i64;
+        if !known.clock_appears_behind() {
+            known.clock_lag.clear();
+        }
         if !session.ready {
             return (ticket, vec![reject(&waiting, GrantRejection::NotReady)]);
         }
@@ -275,6 +291,12 @@ impl LeaseManager {
         let Some(session) = &mut self.session else { return Vec::new() };
         let Some((_, served)) = session.round.take_if(|(current, _)| *current == round) else { return Vec::new() };
         let proven = session.ready && read.is_some_and(|read| fold.head.seq >= read);
+        // A prompt round trip to a majority shows that neither this process nor the network delays messages.
+        if proven && session.last_round.is_some_and(|started| now.saturating_sub(started) < STALL_THRESHOLD) {
+            session.record_clock_lag(served.keys(), now);
+        } else {
+            session.clear_clock_lag();
+        }
         served.into_values().map(|waiting| session.grant_or_reject(&waiting, proven, fold, now)).collect()
     }
 
@@ -287,12 +309,19 @@ impl LeaseManager {
     /// Notes that this process was paused or starved for `gap`. Heartbeats may be queued unread, so that time does not
     /// count toward their timeouts.
     pub fn stalled(&mut self, gap: Duration) {
-        let Some(session) = &mut self.session else { return };
-        session.since += gap;
-        for known in session.hosts.values_mut() {
-            for time in [&mut known.last_heartbeat, &mut known.last_seen_new].into_iter().flatten() {
-                *time += gap;
-            }
+        self.discount_delay(gap, MonotonicTime::MAX);
+    }
+
+    /// [`Self::stalled`] for a check at `now` that is late by `delay`. Short delays count too, because a starved leader
+    /// has many. An election or a heartbeat that was handled after the delay moves no further than `now`.
+    pub(crate) fn discount_delay(&mut self, delay: Duration, now: MonotonicTime) {
+        let Some(session) = self.session.as_mut().filter(|_| delay >= JITTER_MAX) else { return };
+        let hosts = session.hosts.values_mut().flat_map(|known| [&mut known.last_heartbeat, &mut known.last_seen_new]);
+        for time in hosts.flatten().chain([&mut session.since]) {
+            *time = now.min(*time + delay);
+        }
+        if delay >= STALL_THRESHOLD {
+            session.clear_clock_lag();
         }
     }
 
@@ -373,13 +402,8 @@ impl LeaseManager {
         now: MonotonicTime,
         may_lead: impl Fn(HostId) -> bool,
     ) -> Option<(i64, HostId)> {
-        let session = self.session.as_ref()?;
-        let fresh = |known: &&HostState| {
-            known.last_heartbeat.is_some_and(|last_heartbeat| now.saturating_sub(last_heartbeat) < self.timers.suspect)
-        };
-        let last_heartbeat = session.hosts.iter().filter(|(_, known)| fresh(known));
         let mut offsets: Vec<(i64, HostId)> =
-            last_heartbeat.map(|(host, known)| (known.clock_offset_ms, *host)).collect();
+            self.recently_heard(now).map(|(host, known)| (known.clock_offset_ms, *host)).collect();
         if offsets.len() < 3 {
             return None;
         }
@@ -389,9 +413,39 @@ impl LeaseManager {
         let (_, nearest) = candidates.min_by_key(|(offset, host)| (offset.abs_diff(median), *host != middle))?;
         Some((median.saturating_neg(), nearest))
     }
+
+    /// [`Self::clock_error_among`], if the error exceeds the limit and delayed heartbeats cannot explain it.
+    pub(crate) fn proven_clock_error(
+        &self,
+        now: MonotonicTime,
+        may_lead: impl Fn(HostId) -> bool,
+    ) -> Option<(i64, HostId)> {
+        let (error_ms, nearest) = self.clock_error_among(now, may_lead)?;
+        let lagging = self.recently_heard(now).filter(|(_, known)| known.clock_lag.is_conclusive()).count();
+        let is_ahead = 2 * lagging > self.recently_heard(now).count();
+        (is_ahead || error_ms < -CLOCK_ERROR_MAX_MS).then_some((error_ms, nearest))
+    }
+
+    fn recently_heard(&self, now: MonotonicTime) -> impl Iterator<Item = (&HostId, &HostState)> {
+        let is_recent = move |at: MonotonicTime| now.saturating_sub(at) < self.timers.suspect;
+        let hosts = self.session.iter().flat_map(|session| &session.hosts);
+        hosts.filter(move |(_, known)| known.last_heartbeat.is_some_and(is_recent))
+    }
 }
 
 impl Session {
+    fn record_clock_lag<'a>(&mut self, hosts: impl Iterator<Item = &'a HostId>, now: MonotonicTime) {
+        for host in hosts {
+            if let Some(known) = self.hosts.get_mut(host).filter(|known| known.clock_appears_behind()) {
+                known.clock_lag.record(now);
+            }
+        }
+    }
+
+    fn clear_clock_lag(&mut self) {
+        self.hosts.values_mut().for_each(|known| known.clock_lag.clear());
+    }
+
     fn in_no_grant(&self, host: HostId, fold: &Fold) -> bool {
         if mutant::is_on(Mutant::GrantWhileFencing) {
             return false;

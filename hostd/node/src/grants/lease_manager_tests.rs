@@ -241,6 +241,28 @@ fn a_leader_stall_does_not_count_toward_heartbeat_timeouts() {
 }
 
 #[test]
+fn many_short_delays_of_the_leader_do_not_count_toward_heartbeat_timeouts() {
+    let site = Site::with_hosts(1);
+    let mut manager = leading();
+    // Each check is due after 100 ms, and runs after a second.
+    let first_change = (101..200).find_map(|second| {
+        manager.discount_delay(Duration::from_millis(900), secs(second));
+        manager.due(&site.now(), secs(second)).pop().map(|(_, change)| (second, change))
+    });
+    assert_eq!(first_change, Some((150, LivenessChange::Suspect)), "a failed host is still found");
+}
+
+#[test]
+fn a_delay_does_not_postpone_timeouts_that_began_after_it() {
+    let site = Site::with_hosts(2);
+    let [h1, h2] = site.hosts[..] else { panic!() };
+    let mut manager = leading();
+    manager.heartbeat(beat(h1, boot(1)), secs(100), 0);
+    manager.discount_delay(secs(60), secs(100));
+    assert_eq!(manager.due(&site.now(), secs(105)), [(h1, LivenessChange::Suspect), (h2, LivenessChange::Suspect)]);
+}
+
+#[test]
 fn a_proposal_of_unknown_fate_keeps_the_host_in_no_grant_until_a_recovery_is_applied() {
     let site = Site::with_hosts(1);
     let host = site.hosts[0];
@@ -294,6 +316,111 @@ fn a_leader_whose_clock_is_off_knows_by_how_much_and_who_is_right() {
     assert_eq!(manager.clock_error(secs(101)), Some((-3_000, HostId(2))));
     assert_eq!(manager.clock_error_among(secs(101), |host| host != HostId(2)), Some((-3_000, HostId(3))));
     assert_eq!(manager.clock_error(secs(200)), None, "old samples are ignored");
+}
+
+/// A leader, the first of three hosts, that compares their clocks with its own.
+struct ClockScenario {
+    site: Site,
+    manager: LeaseManager,
+    now: MonotonicTime,
+}
+
+impl ClockScenario {
+    const PROMPT: Duration = Duration::from_millis(10);
+
+    fn new() -> ClockScenario {
+        ClockScenario { site: Site::with_hosts(3), manager: leading(), now: secs(100) }
+    }
+
+    /// After `interval`, handles a heartbeat of each host that appears `ages_ms` old, in a round that takes `round`.
+    /// Returns the error for which the leader would transfer leadership.
+    fn step(&mut self, interval: Duration, ages_ms: [i64; 3], round: Duration) -> Option<i64> {
+        self.now += interval;
+        let (fold, wall_ms) = (self.site.now(), self.now.as_millis() as u64);
+        for (host, age_ms) in self.site.hosts.iter().zip(ages_ms) {
+            let heartbeat = Heartbeat { wall_ms: wall_ms.saturating_add_signed(-age_ms), ..beat(*host, boot(1)) };
+            self.manager.heartbeat(heartbeat, self.now, wall_ms);
+        }
+        let (id, _) = self.manager.begin_round(self.now).expect("a round is due");
+        self.now += round;
+        self.manager.end_round(id, Some(fold.head.seq), &fold, self.now);
+        self.manager.proven_clock_error(self.now, |_| true).map(|(error_ms, _)| error_ms)
+    }
+
+    fn second(&mut self, ages_ms: [i64; 3]) -> Option<i64> {
+        self.step(secs(1), ages_ms, Self::PROMPT)
+    }
+}
+
+/// The other hosts' clocks are 3 s behind the leader's, or their heartbeats took that long.
+const OLD_HEARTBEATS: [i64; 3] = [0, 3_000, 3_000];
+
+#[test]
+fn delayed_heartbeats_are_no_clock_error_if_any_arrives_in_time() {
+    let mut scenario = ClockScenario::new();
+    for second in 0..30 {
+        assert_eq!(scenario.second(if second % 5 == 4 { [0; 3] } else { OLD_HEARTBEATS }), None);
+    }
+}
+
+#[test]
+fn a_burst_of_queued_heartbeats_is_no_clock_error() {
+    let mut scenario = ClockScenario::new();
+    for _ in 0..10 {
+        assert_eq!(scenario.step(Duration::from_millis(250), OLD_HEARTBEATS, ClockScenario::PROMPT), None);
+    }
+}
+
+#[test]
+fn a_few_delayed_heartbeats_far_apart_are_no_clock_error() {
+    let mut scenario = ClockScenario::new();
+    for _ in 0..3 {
+        assert_eq!(scenario.step(secs(4), OLD_HEARTBEATS, ClockScenario::PROMPT), None);
+    }
+}
+
+#[test]
+fn a_leader_that_keeps_stalling_finds_no_clock_error() {
+    let mut scenario = ClockScenario::new();
+    for _ in 0..30 {
+        scenario.manager.discount_delay(secs(3), scenario.now + secs(3));
+        assert_eq!(scenario.step(secs(3), OLD_HEARTBEATS, ClockScenario::PROMPT), None);
+    }
+}
+
+#[test]
+fn a_leader_with_slow_rounds_finds_no_clock_error() {
+    let mut scenario = ClockScenario::new();
+    for _ in 0..30 {
+        assert_eq!(scenario.step(secs(1), OLD_HEARTBEATS, secs(3)), None);
+    }
+}
+
+#[test]
+fn one_host_whose_clock_is_behind_is_no_error_of_the_leader() {
+    let mut scenario = ClockScenario::new();
+    for _ in 0..30 {
+        assert_eq!(scenario.second([0, 0, 3_000]), None);
+    }
+    assert_eq!(scenario.second(OLD_HEARTBEATS), None, "one delayed heartbeat of the other host");
+}
+
+#[test]
+fn a_leader_clock_that_is_ahead_is_found_after_five_seconds_despite_short_delays() {
+    let mut scenario = ClockScenario::new();
+    let errors = [(); 6].map(|()| {
+        scenario.manager.discount_delay(Duration::from_millis(300), scenario.now + secs(1));
+        scenario.second(OLD_HEARTBEATS)
+    });
+    assert_eq!(errors, [None, None, None, None, None, Some(3_000)]);
+    assert_eq!(scenario.second([0; 3]), None, "the clock was corrected");
+}
+
+#[test]
+fn a_leader_clock_that_is_behind_is_found_at_once_even_with_slow_rounds() {
+    let mut scenario = ClockScenario::new();
+    assert_eq!(scenario.step(secs(1), [0, -2_000, -2_000], secs(3)), None);
+    assert_eq!(scenario.step(secs(1), [0, -3_000, -3_000], secs(3)), Some(-3_000));
 }
 
 #[derive(Debug, Clone)]

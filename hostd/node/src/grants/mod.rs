@@ -5,6 +5,7 @@
 //! task that drives the lease manager: it queues heartbeats, runs ReadIndex rounds, reads the applied state after each,
 //! and proposes changes of host liveness. It runs on every host but issues grants only on the leader.
 
+mod clock_lag;
 pub mod lease_manager;
 pub mod wire;
 
@@ -28,7 +29,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use self::lease_manager::{
-    HostLease, LeaseManager, LivenessChange, MonotonicTime, Outcome, Round, Ticket, Timers, Verdict,
+    HostLease, LeaseManager, LivenessChange, MonotonicTime, Outcome, Round, STALL_THRESHOLD, Ticket, Timers, Verdict,
 };
 use self::wire::{GrantRejection, GrantResponse, GrantTerms, Heartbeat};
 use crate::cluster::Cluster;
@@ -37,11 +38,6 @@ use crate::config::Config;
 /// Capacity of the heartbeat queue. The lease manager drains it immediately, so only a flood fills it.
 const ARRIVALS_MAX: usize = 1024;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A gap this long between two checks means that this process was stalled.
-const STALL_THRESHOLD: Duration = Duration::from_secs(1);
-/// A leader whose clock is further than this from the median transfers leadership (docs/design/hazards.md, *wrong
-/// clock*).
-const CLOCK_ERROR_MAX_MS: i64 = 2_000;
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl From<&Config> for Timers {
@@ -96,7 +92,7 @@ impl Grants {
             rounds,
             proposals,
             clock_checked_at: started,
-            checked_at: started,
+            checked_at: MonotonicTime::ZERO,
         };
         tasks::spawn("grants-and-fencing", &shutdown, task.run(inbox, round_results, proposal_results));
         Arc::new(Grants { arrivals, counters, manager, cluster, started, shutdown })
@@ -142,7 +138,7 @@ impl Grants {
     }
 
     /// The offset of this leader's clock from the median of all hosts. `None` if fewer than three hosts send
-    /// heartbeats.
+    /// heartbeats. The delay of the last heartbeats adds to the result.
     pub fn clock_error_ms(&self) -> Option<i64> {
         lock(&self.manager).clock_error(self.started.elapsed()).map(|(error_ms, _)| error_ms)
     }
@@ -177,7 +173,7 @@ struct Task {
     rounds: mpsc::Sender<(Round, Option<Seq>)>,
     proposals: mpsc::Sender<ProposalResult>,
     clock_checked_at: Instant,
-    checked_at: Instant,
+    checked_at: MonotonicTime,
 }
 
 impl Task {
@@ -286,16 +282,17 @@ impl Task {
 
     fn check_hosts(&mut self) {
         let (fold, now) = (self.cluster.fold(), self.now());
-        let gap = std::mem::replace(&mut self.checked_at, Instant::now()).elapsed();
+        let gap = now.saturating_sub(std::mem::replace(&mut self.checked_at, now));
+        let delay = gap.saturating_sub(CHECK_INTERVAL);
         let due = {
             let mut manager = lock(&self.manager);
-            if gap >= STALL_THRESHOLD {
+            if delay >= STALL_THRESHOLD {
                 tracing::warn!(
                     gap_ms = gap.as_millis() as u64,
                     "hostd was stalled; this time does not count toward heartbeat timeouts"
                 );
-                manager.stalled(gap);
             }
+            manager.discount_delay(delay, now);
             manager.observe(&fold);
             manager.due(&fold, now)
         };
@@ -349,9 +346,9 @@ impl Task {
     fn check_clock(&self) {
         // A witness would pass the leadership straight back.
         let fold = self.cluster.fold();
-        let found = lock(&self.manager).clock_error_among(self.now(), |host| !fold.state.is_witness(host));
+        let found = lock(&self.manager).proven_clock_error(self.now(), |host| !fold.state.is_witness(host));
         let Some((error_ms, nearest)) = found else { return };
-        if error_ms.abs() <= CLOCK_ERROR_MAX_MS || nearest == self.cluster.host() {
+        if nearest == self.cluster.host() {
             return;
         }
         tracing::error!(
