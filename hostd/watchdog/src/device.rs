@@ -39,6 +39,7 @@ pub struct Device {
     path: PathBuf,
     resets: bool,
     is_timeout_changed: bool,
+    timeout: Duration,
 }
 
 impl Device {
@@ -76,19 +77,28 @@ impl Device {
         let failed = |source| DeviceError::Open { path: path.to_owned(), source };
         let file = OpenOptions::new().write(true).open(path).map_err(failed)?;
         // Opening armed the device. From here on, an error drops and disarms it.
-        let device = Device { file, path: path.to_owned(), resets: false, is_timeout_changed: false };
+        let device = Device::new(file, path);
         driver::configure(&device.file, path)?;
         Ok(device)
+    }
+
+    fn new(file: File, path: &Path) -> Device {
+        Device { file, path: path.to_owned(), resets: false, is_timeout_changed: false, timeout: TIMEOUT }
     }
 
     /// A regular file in place of the device.
     #[cfg(test)]
     pub(crate) fn mock(path: &Path) -> Device {
-        Device { file: File::create(path).unwrap(), path: path.to_owned(), resets: false, is_timeout_changed: false }
+        Device::new(File::create(path).unwrap(), path)
     }
 
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// The longest time from a ping to the reset.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     pub fn feed(&mut self) -> io::Result<()> {
@@ -101,7 +111,8 @@ impl Device {
             return Ok(TIMEOUT);
         }
         self.is_timeout_changed = true;
-        Ok(driver::change_timeout(&self.file, wanted)?)
+        self.timeout = driver::change_timeout(&self.file, wanted)?;
+        Ok(self.timeout)
     }
 
     /// Sets whether the device stays armed when this process exits.

@@ -15,7 +15,7 @@ use crate::device::{DeviceError, TIMEOUT, set_timeout};
 /// hardware, so on later versions the reset can take twice the timeout.
 const INTEL_TCO: &str = "iTCO_wdt";
 
-/// Leaves room for one late ping.
+/// Leaves room for one late ping, even if Intel's TCO timer resets at its first expiry and loses a tick of 0.6 s.
 const MIN_TIMEOUT_SECONDS: i32 = 3;
 
 /// `struct watchdog_info` of `linux/watchdog.h`.

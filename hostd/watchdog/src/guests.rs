@@ -1,14 +1,16 @@
 //! Tracks this host's guests that have a lease. One task per guest stays connected to its VMM and polls the status once
-//! the last known deadline has passed.
+//! the last known deadline comes near.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{SinkExt, StreamExt};
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use serde::Deserialize;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -20,7 +22,13 @@ use crate::dma::{DeviceHolder, PciDevice};
 use crate::terms::WatchdogTerms;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const STATUS: &str = r#"{"id":1,"method":"status"}"#;
+/// Polling starts when a lease seems this old, so that missed renewals are known before an iSCSI connection times out,
+/// which takes at least 5 s.
+const POLL_AGE_NS: u64 = 3_000_000_000;
+/// A guest whose deadline has not moved after this much polling is expiring.
+const RENEWAL_TIMEOUT_NS: u64 = 1_000_000_000;
+/// In the flags of `/proc/PID/stat`.
+const PF_EXITING: u32 = 4;
 
 /// Nanoseconds of `CLOCK_BOOTTIME`, the clock of leases.
 pub fn now_ns() -> u64 {
@@ -31,15 +39,57 @@ pub fn now_ns() -> u64 {
 /// The last known lease state of a guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct LeaseState {
-    /// The lease expires at this time or later. Until the VMM responds, this assumes a lease that started when the
-    /// guest was found.
+    /// The lease expires at this time or later. For a quiesced guest this is the time of the last status request,
+    /// because the guest may have resumed since, with a lease that was about to end.
     deadline_ns: u64,
     is_quiesced: bool,
+    pid: Option<i32>,
 }
 
 impl LeaseState {
     fn is_overdue(self, now_ns: u64, drain_ns: u64) -> bool {
-        !self.is_quiesced && now_ns >= self.deadline_ns + drain_ns
+        now_ns >= self.deadline_ns + drain_ns
+    }
+
+    fn update(&mut self, status: &Status, requested_ns: u64) {
+        self.is_quiesced = status.quiesced || status.incoming.is_some();
+        self.deadline_ns = status.deadline_ns.unwrap_or(self.deadline_ns);
+        if self.is_quiesced {
+            self.deadline_ns = self.deadline_ns.max(requested_ns);
+        }
+    }
+
+    /// Called instead of `update` for a VMM that is exiting. It cannot resume its guest, and a large one does not
+    /// respond while the kernel frees its memory. Returns false if the guest may have resumed before.
+    fn extend_during_exit(&mut self, now_ns: u64, drain_ns: u64) -> bool {
+        let stays_quiesced = self.is_quiesced && !self.is_overdue(now_ns, drain_ns);
+        if stays_quiesced {
+            self.deadline_ns = self.deadline_ns.max(now_ns);
+        }
+        stays_quiesced
+    }
+}
+
+/// The times of the current failover profile.
+#[derive(Debug)]
+struct Timers {
+    lease_ns: AtomicU64,
+    /// The time that a guest has to quiesce after its deadline.
+    drain_ns: AtomicU64,
+}
+
+impl Timers {
+    fn lease_ns(&self) -> u64 {
+        self.lease_ns.load(Ordering::Relaxed)
+    }
+
+    fn drain_ns(&self) -> u64 {
+        self.drain_ns.load(Ordering::Relaxed)
+    }
+
+    /// How long before the known deadline the polling starts. A busy VMM has at least the default drain to respond.
+    fn poll_lead_ns(&self) -> u64 {
+        (QUIESCE_TIMEOUT_NS - self.drain_ns()).max(self.lease_ns().saturating_sub(POLL_AGE_NS))
     }
 }
 
@@ -50,9 +100,22 @@ struct Config {
     release: ReleaseClass,
     #[serde(default)]
     pci_devices: Vec<PciDevice>,
+    /// Absent for an incoming guest.
+    lease: Option<FirstLease>,
+}
+
+#[derive(Deserialize)]
+struct FirstLease {
+    deadline_boottime_ns: u64,
 }
 
 impl Config {
+    /// The deadline to assume until the VMM responds. Its guest had no lease to enforce at `absent_ns`.
+    fn first_deadline_ns(&self, absent_ns: u64, timers: &Timers) -> u64 {
+        let configured_ns = self.lease.as_ref().map_or(0, |lease| lease.deadline_boottime_ns);
+        configured_ns.max(absent_ns).min(now_ns() + timers.lease_ns())
+    }
+
     fn read(directory: &Path) -> Option<Config> {
         serde_json::from_slice(&std::fs::read(directory.join("config.json")).ok()?).ok()
     }
@@ -61,6 +124,8 @@ impl Config {
 /// The relevant part of a VMM response.
 #[derive(Deserialize)]
 struct Reply {
+    /// The time of the request. A notice has none.
+    id: Option<u64>,
     result: Option<Status>,
 }
 
@@ -78,18 +143,12 @@ struct Status {
 struct Guest {
     name: String,
     known: Mutex<LeaseState>,
-    drain_ns: Arc<AtomicU64>,
+    timers: Arc<Timers>,
 }
 
 impl Guest {
-    fn known(&self) -> LeaseState {
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn update(&self, status: &Status) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.is_quiesced = status.quiesced || status.incoming.is_some();
-        known.deadline_ns = status.deadline_ns.unwrap_or(known.deadline_ns);
+    fn known(&self) -> MutexGuard<'_, LeaseState> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -99,27 +158,37 @@ pub struct Guests {
     /// `<run_dir>/vm`.
     directory: PathBuf,
     known: Arc<Mutex<BTreeMap<OsString, Arc<Guest>>>>,
-    /// The lease that is assumed for a new guest.
-    lease_ns: AtomicU64,
-    /// The time that a guest has to quiesce after its deadline.
-    drain_ns: Arc<AtomicU64>,
+    timers: Arc<Timers>,
+    /// When the last scan began. No lease of a guest that it did not find ends earlier. `u64::MAX` if unknown.
+    scanned_ns: AtomicU64,
 }
 
 impl Guests {
     pub fn of(run_dir: &Path) -> Guests {
-        let (lease_ns, drain_ns) = (MAX_LEASE_NS.into(), Arc::new(QUIESCE_TIMEOUT_NS.into()));
-        Guests { directory: run_dir.join("vm"), known: Arc::default(), lease_ns, drain_ns }
+        let timers = Arc::new(Timers { lease_ns: MAX_LEASE_NS.into(), drain_ns: QUIESCE_TIMEOUT_NS.into() });
+        Guests { directory: run_dir.join("vm"), known: Arc::default(), timers, scanned_ns: u64::MAX.into() }
+    }
+
+    /// No lease of this host's guests ends before this time.
+    pub(crate) fn earliest_deadline_ns(&self) -> u64 {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.values().map(|guest| guest.known().deadline_ns).fold(self.scanned_ns.load(Ordering::Relaxed), u64::min)
+    }
+
+    /// Takes an earlier process's [`earliest_deadline_ns`](Self::earliest_deadline_ns), before the first scan.
+    pub(crate) fn inherit_earliest_deadline(&self, deadline_ns: u64) {
+        self.scanned_ns.store(deadline_ns, Ordering::Relaxed);
     }
 
     /// `None` restores the default timers, which are also the longest.
     pub(crate) fn set_terms(&self, terms: Option<&WatchdogTerms>) {
         let at_most = |ms: Option<u32>, max_ns: u64| ms.map_or(max_ns, |ms| max_ns.min(u64::from(ms) * 1_000_000));
-        self.lease_ns.store(at_most(terms.map(|terms| terms.lease_ms), MAX_LEASE_NS), Ordering::Relaxed);
-        self.drain_ns.store(at_most(terms.map(|terms| terms.drain_ms), QUIESCE_TIMEOUT_NS), Ordering::Relaxed);
+        self.timers.lease_ns.store(at_most(terms.map(|terms| terms.lease_ms), MAX_LEASE_NS), Ordering::Relaxed);
+        self.timers.drain_ns.store(at_most(terms.map(|terms| terms.drain_ms), QUIESCE_TIMEOUT_NS), Ordering::Relaxed);
     }
 
     pub(crate) fn drain_ns(&self) -> u64 {
-        self.drain_ns.load(Ordering::Relaxed)
+        self.timers.drain_ns()
     }
 
     /// Starts tracking new guests. Must be called on a runtime.
@@ -128,6 +197,7 @@ impl Guests {
     /// guest, and relies on a call before each ping of the device (docs/design/permits.md, *Enabling HA for a running
     /// guest*).
     pub fn discover(&self) {
+        let absent_ns = self.scanned_ns.swap(now_ns(), Ordering::Relaxed);
         let Ok(entries) = std::fs::read_dir(&self.directory) else { return };
         for entry in entries.flatten() {
             let (name, path) = (entry.file_name(), entry.path());
@@ -137,13 +207,15 @@ impl Guests {
             }
             let config = Config::read(&path);
             let Some(config) = config.filter(|config| config.release == ReleaseClass::Lease) else { continue };
-            let deadline_ns = now_ns() + self.lease_ns.load(Ordering::Relaxed);
-            let initial = Mutex::new(LeaseState { deadline_ns, is_quiesced: false });
-            let guest = Arc::new(Guest { name: config.name, known: initial, drain_ns: self.drain_ns.clone() });
+            // The configuration is there before the VMM listens, and after it has exited.
+            let Ok(stream) = connect(&path) else { continue };
+            let deadline_ns = config.first_deadline_ns(absent_ns, &self.timers);
+            let initial = Mutex::new(LeaseState { deadline_ns, is_quiesced: false, pid: peer_pid(&stream) });
+            let guest = Arc::new(Guest { name: config.name, known: initial, timers: self.timers.clone() });
             known.insert(name.clone(), guest.clone());
             let all = self.known.clone();
             tokio::spawn(async move {
-                follow(&path, &guest).await;
+                follow(&path, &guest, stream).await;
                 all.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
             });
         }
@@ -157,12 +229,12 @@ impl Guests {
 
     fn count(&self, predicate: impl Fn(LeaseState) -> bool) -> usize {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.values().filter(|guest| predicate(guest.known())).count()
+        known.values().filter(|guest| predicate(*guest.known())).count()
     }
 
     /// Whether any tracked guest is not known to be quiesced.
     pub fn any_may_run(&self) -> bool {
-        self.count(|known| !known.is_quiesced) > 0
+        self.count(|known| !known.is_quiesced || known.is_overdue(now_ns(), self.drain_ns())) > 0
     }
 
     /// The name of a guest that has overrun its lease: it should have quiesced by now and is not known to have.
@@ -179,34 +251,62 @@ impl Guests {
     }
 }
 
+/// Never waits: a Unix socket connects or fails at once.
+fn connect(directory: &Path) -> io::Result<UnixStream> {
+    let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
+    let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+    rustix::net::connect(&socket, &SocketAddrUnix::new(directory.join("vmm/control.sock"))?)?;
+    UnixStream::from_std(socket.into())
+}
+
+fn peer_pid(stream: &UnixStream) -> Option<i32> {
+    stream.peer_cred().ok()?.pid()
+}
+
+async fn is_exiting(pid: Option<i32>) -> bool {
+    let Some(pid) = pid else { return false };
+    let stat = tokio::fs::read_to_string(format!("/proc/{pid}/stat")).await.unwrap_or_default();
+    let flags = stat.rsplit_once(')').and_then(|(_, fields)| fields.split_whitespace().nth(6)?.parse::<u32>().ok());
+    flags.is_some_and(|flags| flags & PF_EXITING != 0)
+}
+
 /// Returns when the VMM has exited, which is when its socket has no listener and its PCI devices have stopped. A VMM
 /// that does not respond or accept counts as not quiesced.
-async fn follow(directory: &Path, guest: &Guest) {
-    let mut holder: Option<DeviceHolder> = None;
+async fn follow(directory: &Path, guest: &Guest, mut stream: UnixStream) {
+    let (mut holder, mut disconnected_ns): (Option<DeviceHolder>, u64) = (None, 0);
     loop {
-        let Ok(stream) = UnixStream::connect(directory.join("vmm/control.sock")).await else {
-            let Some(holder) = &holder else { return };
-            if !holder.may_do_dma().await {
+        let (pid, known) = (peer_pid(&stream), *guest.known());
+        if let Some(config) = Config::read(directory) {
+            // The VM was started again without a lease. hostd writes the file before the new process listens.
+            if config.release != ReleaseClass::Lease {
                 return;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
-            continue;
-        };
-        match Config::read(directory) {
-            // The VM was started again without a lease. hostd writes the file before the new process listens.
-            Some(config) if config.release != ReleaseClass::Lease => return,
-            Some(config) if !config.pci_devices.is_empty() => {
-                match stream.peer_cred().and_then(|peer| DeviceHolder::open(peer.pid(), config.pci_devices)) {
+            if pid != known.pid {
+                let deadline_ns = config.first_deadline_ns(disconnected_ns, &guest.timers);
+                *guest.known() = LeaseState { deadline_ns, is_quiesced: false, pid };
+            }
+            if !config.pci_devices.is_empty() {
+                match DeviceHolder::open(pid, config.pci_devices) {
                     Ok(opened) => holder = Some(opened),
                     Err(error) => tracing::warn!(guest = guest.name, "cannot monitor the exit of the VMM: {error}"),
                 }
             }
-            _ => {}
         }
         if let Err(error) = poll_status(stream, guest).await {
             tracing::debug!(guest = guest.name, "the connection to the VMM failed: {error}");
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        disconnected_ns = now_ns();
+        stream = loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Ok(stream) = connect(directory) {
+                break stream;
+            }
+            let Some(holder) = &holder else { return };
+            // A quiesced guest's devices have stopped, and a mediated one cannot be checked.
+            if guest.known().extend_during_exit(now_ns(), guest.timers.drain_ns()) || !holder.may_do_dma().await {
+                return;
+            }
+        };
     }
 }
 
@@ -214,23 +314,29 @@ async fn poll_status(stream: UnixStream, guest: &Guest) -> Result<(), tokio_util
     let mut lines = Framed::new(stream, LinesCodec::new_with_max_length(MAX_LINE_BYTES));
     let mut ticker = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    lines.send(STATUS).await?;
+    // The id dates the response, however late that is read.
+    let request = || format!(r#"{{"id":{},"method":"status"}}"#, now_ns());
+    lines.send(request()).await?;
     loop {
         tokio::select! {
             _ = ticker.tick() => {
-                let known = guest.known();
-                // hostd extends a lease every second, but that matters only once the last known deadline has passed.
-                // With a shorter drain the polling starts earlier, so that a busy VMM has as long to respond.
-                let lead_ns = QUIESCE_TIMEOUT_NS - guest.drain_ns.load(Ordering::Relaxed);
-                if known.is_quiesced || now_ns() + lead_ns >= known.deadline_ns {
-                    lines.send(STATUS).await?;
+                let known = *guest.known();
+                let is_silent = known.is_quiesced && now_ns() > known.deadline_ns + RENEWAL_TIMEOUT_NS;
+                if is_silent && is_exiting(known.pid).await {
+                    guest.known().extend_during_exit(now_ns(), guest.timers.drain_ns());
+                } else if known.is_quiesced || now_ns() + guest.timers.poll_lead_ns() >= known.deadline_ns {
+                    lines.send(request()).await?;
                 }
             }
             line = lines.next() => {
                 let Some(line) = line.transpose()? else { return Ok(()) };
-                // Everything else is a notice.
-                if let Ok(Reply { result: Some(status) }) = serde_json::from_str(&line) {
-                    guest.update(&status);
+                match serde_json::from_str(&line) {
+                    Ok(Reply { id, result: Some(status) }) => {
+                        guest.known().update(&status, id.unwrap_or(0).min(now_ns()));
+                    }
+                    // The notice may be that an overdue guest has quiesced, which must be known before the reset.
+                    Ok(Reply { id: None, .. }) if now_ns() >= guest.known().deadline_ns => lines.send(request()).await?,
+                    _ => {}
                 }
             }
         }
@@ -238,139 +344,4 @@ async fn poll_status(stream: UnixStream, guest: &Guest) -> Result<(), tokio_util
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-    use tokio::net::UnixListener;
-
-    use super::*;
-
-    #[test]
-    fn a_guest_is_overdue_if_not_quiesced_five_seconds_after_its_lease() {
-        let known = |is_quiesced| LeaseState { deadline_ns: 10_000_000_000, is_quiesced };
-        assert!(!known(false).is_overdue(14_999_999_999, QUIESCE_TIMEOUT_NS));
-        assert!(known(false).is_overdue(15_000_000_000, QUIESCE_TIMEOUT_NS));
-        assert!(!known(true).is_overdue(60_000_000_000, QUIESCE_TIMEOUT_NS));
-    }
-
-    /// Creates the run directory of a fake VMM that sends the responses from the returned channel, and exits when
-    /// the channel is closed.
-    fn guest(run_dir: &Path, name: &str, release: &str) -> tokio::sync::mpsc::UnboundedSender<String> {
-        let directory = run_dir.join("vm").join(name);
-        std::fs::create_dir_all(directory.join("vmm")).unwrap();
-        let config = format!(r#"{{"name":"{name}","release":"{release}","of_a_later_release":1}}"#);
-        std::fs::write(directory.join("config.json"), config).unwrap();
-        let path = directory.join("vmm/control.sock");
-        let listener = UnixListener::bind(&path).unwrap();
-        let (sender, mut responses) = tokio::sync::mpsc::unbounded_channel::<String>();
-        tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            let (reader, mut writer) = stream.split();
-            let mut requests = BufReader::new(reader).lines();
-            while let Some(response) = responses.recv().await {
-                requests.next_line().await.unwrap();
-                writer.write_all(format!("{{\"notice\":\"resumed\"}}\n{response}\n").as_bytes()).await.unwrap();
-            }
-            requests.next_line().await.unwrap();
-            std::fs::remove_file(path).unwrap();
-        });
-        sender
-    }
-
-    async fn until(what: &str, condition: impl Fn() -> bool) {
-        let begun = std::time::Instant::now();
-        while !condition() {
-            assert!(begun.elapsed() < Duration::from_secs(30), "{what}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    #[tokio::test]
-    async fn a_running_guest_is_followed_once_its_configuration_has_a_lease() {
-        let run_dir = tempfile::tempdir().unwrap();
-        guest(run_dir.path(), "web", "operator");
-        let guests = Guests::of(run_dir.path());
-        guests.discover();
-        assert!(!guests.any_may_run());
-        std::fs::write(run_dir.path().join("vm/web/config.json"), r#"{"name":"web","release":"lease"}"#).unwrap();
-        guests.discover();
-        assert!(guests.any_may_run());
-    }
-
-    #[tokio::test]
-    async fn shorter_terms_apply_to_a_guest_that_never_responds() {
-        let run_dir = tempfile::tempdir().unwrap();
-        let _responses = guest(run_dir.path(), "db", "lease");
-        let guests = Guests::of(run_dir.path());
-        let terms = WatchdogTerms { boot: String::new(), setting: 1, lease_ms: 0, drain_ms: 0, timeout_ms: 5_000 };
-        guests.set_terms(Some(&terms));
-        guests.discover();
-        assert_eq!(guests.overdue_guest_name().as_deref(), Some("db"));
-    }
-
-    #[tokio::test]
-    async fn a_guest_that_restarts_without_a_lease_is_no_longer_followed() {
-        let run_dir = tempfile::tempdir().unwrap();
-        let directory = run_dir.path().join("vm/db");
-        std::fs::create_dir_all(directory.join("vmm")).unwrap();
-        std::fs::write(directory.join("config.json"), r#"{"name":"db","release":"lease"}"#).unwrap();
-        let listener = UnixListener::bind(directory.join("vmm/control.sock")).unwrap();
-        let guests = Guests::of(run_dir.path());
-        guests.discover();
-        let (mut stream, _) = listener.accept().await.unwrap();
-        BufReader::new(&mut stream).lines().next_line().await.unwrap().unwrap();
-        assert!(guests.any_may_run());
-
-        // The listener stays, as if the new process had bound the socket before the watchdog reconnects.
-        std::fs::write(directory.join("config.json"), r#"{"name":"db","release":"operator"}"#).unwrap();
-        drop(stream);
-        until("the old deadline is dropped", || !guests.any_may_run()).await;
-    }
-
-    #[tokio::test]
-    async fn guests_with_a_lease_are_polled_until_they_exit() {
-        let run_dir = tempfile::tempdir().unwrap();
-        let status = |quiesced: bool| {
-            let ended_ns = now_ns().saturating_sub(QUIESCE_TIMEOUT_NS);
-            format!(r#"{{"id":1,"result":{{"state":"paused","quiesced":{quiesced},"deadline_ns":{ended_ns}}}}}"#)
-        };
-        let responses = guest(run_dir.path(), "db", "lease");
-        guest(run_dir.path(), "web", "operator");
-        let guests = Guests::of(run_dir.path());
-        guests.discover();
-        assert_eq!(guests.count(|_| true), 1, "the other one has no lease");
-        assert!(guests.any_may_run());
-        responses.send(status(false)).unwrap();
-        until("the guest runs long after its lease expired", || guests.overdue_guest_name() == Some("db".to_owned()))
-            .await;
-        responses.send(status(true)).unwrap();
-        until("the guest has quiesced", || guests.overdue_guest_name().is_none()).await;
-        drop(responses);
-        until("the VMM has exited", || guests.count(|_| true) == 0).await;
-    }
-
-    #[tokio::test]
-    async fn a_killed_vmm_is_followed_until_its_device_stops_dma() {
-        let (run_dir, device) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let set_command = |bits: u8| std::fs::write(device.path().join("config"), [0xff, 0xff, 0xff, 0xff, bits, 0]);
-        set_command(0b110).unwrap();
-        let directory = run_dir.path().join("vm/db");
-        std::fs::create_dir_all(directory.join("vmm")).unwrap();
-        let card = vmm_control::PciDeviceConfig { id: "hba".to_owned(), slot: 1, sysfs_path: device.path().to_owned() };
-        let config = serde_json::json!({"name": "db", "release": "lease", "pci_devices": [card]});
-        std::fs::write(directory.join("config.json"), config.to_string()).unwrap();
-        let listener = UnixListener::bind(directory.join("vmm/control.sock")).unwrap();
-        let guests = Guests::of(run_dir.path());
-        guests.discover();
-        let (mut stream, _) = listener.accept().await.unwrap();
-        BufReader::new(&mut stream).lines().next_line().await.unwrap().unwrap();
-
-        // The guest becomes overdue only after the first failed reconnect. This process stands in for the hung VMM.
-        let deadline_ns = (now_ns() + 2 * POLL_INTERVAL.as_nanos() as u64).saturating_sub(QUIESCE_TIMEOUT_NS);
-        let status = serde_json::json!({"result": {"quiesced": false, "deadline_ns": deadline_ns}});
-        stream.write_all(format!("{status}\n").as_bytes()).await.unwrap();
-        drop((stream, listener));
-        until("the device has overrun the lease", || guests.overdue_guest_name().is_some()).await;
-        set_command(0b010).unwrap();
-        until("the device has stopped", || !guests.any_may_run()).await;
-    }
-}
+pub(crate) mod tests;

@@ -14,8 +14,12 @@
 //! - [`device`]: finds, arms and pings the watchdog device.
 //! - `dma`: detects the PCI devices that a killed VMM has not released.
 //! - `driver`: sets the timeout and pretimeout, with the quirks of individual drivers.
+//! - `files`: the state that outlives this process.
 //! - [`guests`]: tracks the guests that have a lease, and detects overruns.
 //! - `nfs`: aborts hung NFS requests, which avoids most resets.
+//! - `program`: runs `ss` and `dmsetup`.
+//! - `restart`: keeps a restart of this process from postponing a reset.
+//! - `sockets`: destroys the TCP connections that may hold aborted writes.
 //! - [`suspension`]: no reset while fencing is disarmed.
 //! - [`terms`]: the shorter timers of a failover profile.
 //! - [`watch`]: the main loop.
@@ -26,8 +30,12 @@
 pub mod device;
 mod dma;
 mod driver;
+mod files;
 pub mod guests;
 mod nfs;
+mod program;
+mod restart;
+mod sockets;
 pub mod suspension;
 pub mod terms;
 pub mod watch;

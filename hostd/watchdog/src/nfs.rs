@@ -4,22 +4,28 @@
 //! enough would fail requests whenever a server is busy. Aborting happens only when the alternative is a reset.
 //!
 //! An aborted write can still be in the send queue of a socket, and would reach the disk when the network is back. So
-//! the connections are destroyed too, and the host is reset after all if that fails.
+//! the connections are destroyed too, and the host is reset after all if that fails. On a kernel that cannot destroy
+//! connections nothing is aborted, because that would make the reset certain even if the guest quiesces a moment later.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
-use tokio::process::Command;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
+
+use crate::files::StateFile;
+use crate::program::STEP_TIMEOUT;
+use crate::sockets;
 
 const NFS_PORT: u16 = 2049;
-/// For each step. The steps take milliseconds, and the device allows 5 to 10 s for all of them.
-const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+/// A drain issues further requests after an abort, so the abort is repeated.
+const ABORT_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Mount {
@@ -34,21 +40,38 @@ pub(crate) struct Aborter {
     tainted: BTreeSet<u16>,
     /// The guest for which requests were aborted last.
     guest: Option<String>,
+    /// Holds `guest` and `tainted` for a restarted process.
+    file: StateFile,
     aborting: Option<JoinHandle<()>>,
+    next_abort: Instant,
+    can_destroy_connections: Arc<AtomicBool>,
 }
 
 impl Aborter {
     pub(crate) fn new(run_dir: &Path) -> Aborter {
         let directory = run_dir.canonicalize().unwrap_or_else(|_| run_dir.to_owned()).join("mounts");
-        Aborter { directory, tainted: BTreeSet::new(), guest: None, aborting: None }
+        let file = StateFile::new(run_dir, "nfs-tainted.json");
+        let (guest, tainted) = file.load().unwrap_or_default();
+        let (next_abort, can_destroy_connections) = (Instant::now(), Arc::default());
+        Aborter { directory, tainted, guest, file, aborting: None, next_abort, can_destroy_connections }
     }
 
-    /// Takes the guest that has not quiesced in time, if any, and aborts the NFS requests that may block it. Returns the
-    /// guest for which the host must be reset: that one, or an earlier one whose writes may still be in a socket.
-    pub(crate) async fn overdue_guest(&mut self, overdue: Option<String>) -> Option<String> {
-        if overdue.is_some() {
-            self.guest.clone_from(&overdue);
-            self.abort_requests().await;
+    /// Saves the first abort the time of the probe.
+    pub(crate) fn probe_in_background(&self) {
+        let result = self.can_destroy_connections.clone();
+        tokio::spawn(async move { result.fetch_or(sockets::probe_destroy().await.is_ok(), Ordering::Relaxed) });
+    }
+
+    /// Takes the guest that has not quiesced in time, if any, and aborts the NFS requests that may block it. Returns
+    /// the guest whose aborted writes may still be in a socket, for which the host must be reset even if it quiesced.
+    pub(crate) async fn abort_for(&mut self, overdue: Option<String>) -> Option<String> {
+        if overdue.is_some() && self.aborting.is_none() && Instant::now() >= self.next_abort {
+            (self.guest, self.next_abort) = (overdue, Instant::now() + ABORT_INTERVAL);
+            let table = tokio::fs::read("/proc/self/mounts").await.unwrap_or_default();
+            let mounts = nfs_mounts(&String::from_utf8_lossy(&table), &self.directory);
+            if !mounts.is_empty() && self.can_abort(sockets::probe_destroy).await {
+                self.abort_requests(mounts);
+            }
         }
         if let Some(task) = &mut self.aborting
             && timeout(STEP_TIMEOUT, task).await.is_ok()
@@ -56,22 +79,35 @@ impl Aborter {
             self.aborting = None;
         }
         if self.aborting.is_none() && !self.tainted.is_empty() {
-            match destroy_connections(&self.tainted).await {
-                Ok(()) => self.tainted.clear(),
+            // Every server is included, because pNFS and trunking use addresses that the mount table does not list. NFS
+            // clients reconnect by themselves.
+            match sockets::destroy_by_port(&self.tainted).await {
+                Ok(()) => self.set_tainted(BTreeSet::new()),
                 Err(error) => tracing::error!("cannot destroy the NFS connections, so the host is reset: {error}"),
             }
         }
-        if self.tainted.is_empty() { overdue } else { self.guest.clone() }
+        self.guest.clone().filter(|_| !self.tainted.is_empty())
     }
 
-    async fn abort_requests(&mut self) {
-        let table = tokio::fs::read("/proc/self/mounts").await.unwrap_or_default();
-        let mounts = nfs_mounts(&String::from_utf8_lossy(&table), &self.directory);
-        if mounts.is_empty() || self.aborting.is_some() {
-            return;
+    /// A failed probe is repeated, because `ss` may have been installed since.
+    async fn can_abort(&self, probe: impl AsyncFnOnce() -> io::Result<()>) -> bool {
+        if !self.can_destroy_connections.load(Ordering::Relaxed) {
+            match probe().await {
+                Ok(()) => self.can_destroy_connections.store(true, Ordering::Relaxed),
+                Err(error) => tracing::error!("cannot abort the NFS requests, so the host may be reset: {error}"),
+            }
         }
+        self.can_destroy_connections.load(Ordering::Relaxed)
+    }
+
+    fn set_tainted(&mut self, ports: BTreeSet<u16>) {
+        self.file.store((!ports.is_empty()).then_some((&self.guest, &ports)));
+        self.tainted = ports;
+    }
+
+    fn abort_requests(&mut self, mounts: Vec<Mount>) {
         tracing::warn!(guest = self.guest, "the guest has not quiesced: aborting the NFS requests of this host");
-        self.tainted.extend(mounts.iter().map(|mount| mount.port));
+        self.set_tainted(mounts.iter().map(|mount| mount.port).chain(self.tainted.iter().copied()).collect());
         self.aborting = Some(tokio::task::spawn_blocking(move || {
             // A pool thread must not keep the private mount namespace.
             let thread = std::thread::Builder::new().spawn(move || force_unmount_copies(&mounts));
@@ -107,34 +143,6 @@ fn nfs_mounts(table: &str, directory: &Path) -> Vec<Mount> {
     table.lines().filter_map(parse).collect()
 }
 
-/// Destroys the TCP connections to these ports, with their send queues. Every server is included, because pNFS and
-/// trunking use addresses that the mount table does not list. NFS clients reconnect by themselves.
-async fn destroy_connections(ports: &BTreeSet<u16>) -> io::Result<()> {
-    let before = sockets(ports, None).await?;
-    sockets(ports, Some("--kill")).await?;
-    // `ss --kill` reports no error on a kernel without CONFIG_INET_DIAG_DESTROY.
-    match sockets(ports, None).await?.intersection(&before).count() {
-        0 => Ok(()),
-        left => Err(io::Error::other(format!("`ss --kill` left {left} open; it needs CONFIG_INET_DIAG_DESTROY"))),
-    }
-}
-
-/// Runs `ss` on the connections to these ports, and returns their cookies, which the kernel never reuses.
-async fn sockets(ports: &BTreeSet<u16>, action: Option<&str>) -> io::Result<BTreeSet<String>> {
-    let filter: Vec<String> = ports.iter().map(|port| format!("dport = :{port}")).collect();
-    let mut ss = Command::new("ss");
-    ss.args(["--no-header", "--tcp", "--numeric", "--extended"]).args(action).kill_on_drop(true);
-    ss.args(["state", "connected", "exclude", "time-wait"]).arg(format!("( {} )", filter.join(" or ")));
-    let output = timeout(STEP_TIMEOUT, ss.output()).await?.map_err(|error| {
-        io::Error::new(error.kind(), format!("cannot run `ss`: {error}; {}", distro::Package::Iproute.install_hint()))
-    })?;
-    if !output.status.success() {
-        return Err(io::Error::other(format!("`ss` failed: {}", String::from_utf8_lossy(&output.stderr).trim())));
-    }
-    let cookie = |line: &str| line.split_whitespace().find(|field| field.starts_with("sk:")).unwrap_or(line).to_owned();
-    Ok(String::from_utf8_lossy(&output.stdout).lines().map(cookie).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Write;
@@ -160,14 +168,26 @@ mod tests {
         let address = server.local_addr().unwrap();
         let mut client = TcpStream::connect(address).unwrap();
         let run_dir = tempfile::tempdir().unwrap();
+        crate::suspension::Suspension::new(run_dir.path()).announce_support().unwrap();
         let mut aborter = Aborter::new(run_dir.path());
-        assert_eq!(aborter.overdue_guest(Some("db".to_owned())).await.as_deref(), Some("db"));
-        assert_eq!(aborter.overdue_guest(None).await, None);
+        assert_eq!(aborter.abort_for(Some("db".to_owned())).await, None);
         client.write_all(b"without an NFS mount, no connection is touched").unwrap();
 
-        aborter.tainted.insert(address.port());
-        let overdue = aborter.overdue_guest(None).await;
+        aborter.set_tainted([address.port()].into());
+        // The process is restarted between the abort and the destruction of the connections.
+        let mut aborter = Aborter::new(run_dir.path());
+        assert_eq!(aborter.tainted, [address.port()].into());
+        let overdue = aborter.abort_for(None).await;
         let is_open = client.write_all(b"late write").is_ok();
         assert_eq!(overdue.as_deref(), is_open.then_some("db"));
+    }
+
+    #[tokio::test]
+    async fn nothing_is_aborted_until_a_probe_has_destroyed_a_connection() {
+        let run_dir = tempfile::tempdir().unwrap();
+        let aborter = Aborter::new(run_dir.path());
+        assert!(!aborter.can_abort(async || Err(io::Error::other("no CONFIG_INET_DIAG_DESTROY"))).await);
+        assert!(aborter.can_abort(async || Ok(())).await);
+        assert!(aborter.can_abort(async || panic!("a successful probe is not repeated")).await);
     }
 }

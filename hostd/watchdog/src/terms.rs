@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::device::TIMEOUT;
+use crate::files::{read_json, replace_json};
 use crate::guests::Guests;
 
 const REQUEST: &str = "terms.json";
@@ -70,25 +71,11 @@ impl TermsFiles {
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
-        match std::fs::read(self.directory.join(name)) {
-            Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        read_json(&self.directory.join(name))
     }
 
-    /// Not synced: the files are void after a reboot, and a slow disk must not delay a ping.
     fn replace(&self, name: &str, content: Option<&impl Serialize>) -> io::Result<()> {
-        let path = self.directory.join(name);
-        let result = match content {
-            Some(content) => {
-                let temporary = path.with_extension("new");
-                let written = std::fs::write(&temporary, serde_json::to_vec(content)?);
-                written.and_then(|()| std::fs::rename(temporary, path))
-            }
-            None => std::fs::remove_file(path),
-        };
-        result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+        replace_json(&self.directory.join(name), content)
     }
 }
 

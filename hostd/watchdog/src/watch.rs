@@ -3,6 +3,7 @@
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -12,13 +13,18 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use crate::device::{Device, TIMEOUT};
-use crate::guests::Guests;
+use crate::guests::{Guests, now_ns};
 use crate::nfs::Aborter;
+use crate::restart::{LastPing, SYSRQ_TRIGGER};
 use crate::suspension::Suspension;
 use crate::terms::TermsSwitch;
 use crate::{WatchdogStatus, socket};
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// While a reset is due, a guest that quiesces must be noticed soon: some devices reset 2.4 s after the last ping.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The time that the VMMs get to respond after a restart, before the first check.
+const FIRST_STATUS_DELAY: Duration = Duration::from_millis(250);
 /// Arming is retried, because the device may become free later.
 const ARM_RETRY_DELAY: Duration = Duration::from_secs(30);
 
@@ -37,7 +43,11 @@ impl LeaseMonitor {
     /// Runs until `stop`, and then until every guest with a lease has quiesced or exited. The device is armed only when
     /// hostd first connects or a guest has a lease, so a machine that is not a host is never reset.
     pub async fn run(&self, stop: CancellationToken) -> io::Result<()> {
-        let guests = Guests::of(&self.run_dir);
+        self.run_with(stop, Path::new(SYSRQ_TRIGGER)).await
+    }
+
+    async fn run_with(&self, stop: CancellationToken, sysrq_trigger: &Path) -> io::Result<()> {
+        let guests = Arc::new(Guests::of(&self.run_dir));
         let (status_tx, arm_status) =
             watch::channel(WatchdogStatus::Unarmed { why: "hostd has not connected yet".to_owned() });
         let (connected_tx, mut connections) = watch::channel(());
@@ -51,39 +61,66 @@ impl LeaseMonitor {
 
         let mut nfs = Aborter::new(&self.run_dir);
         let mut terms = TermsSwitch::new(&self.run_dir, &guests);
-        let mut device: Option<Device> = None;
+        let mut ping_file = LastPing::file(&self.run_dir);
+        let mut inherited: Option<LastPing> = ping_file.load();
+        if let Some(last_ping) = inherited {
+            guests.inherit_earliest_deadline(last_ping.earliest_deadline_ns);
+            guests.discover();
+            tokio::time::sleep(FIRST_STATUS_DELAY).await;
+        }
+        let (mut device, mut inherited_reset) = (None::<Device>, None);
         let mut arm_at = Instant::now();
-        let (mut has_client, mut status) = (false, Status::Healthy);
+        // The device of an earlier process is still counting down.
+        let (mut must_arm, mut status) = (inherited.is_some(), Status::Healthy);
         let mut ticker = tokio::time::interval(PING_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 _ = ticker.tick() => {}
-                Ok(()) = connections.changed() => has_client = true,
+                Ok(()) = connections.changed() => must_arm = true,
+            }
+            // On a healthy host, nothing waits between here and the cancellation below.
+            if let Some(last_ping) = inherited.take() {
+                inherited_reset = Some(last_ping.schedule_reset(sysrq_trigger.to_owned()));
             }
             terms.read_request();
             guests.discover();
-            if stop.is_cancelled() && !guests.any_may_run() {
-                tracing::info!("no guest with a lease is running; disarming the watchdog");
-                return Ok(());
-            }
-            if device.is_none() && (has_client || guests.any_may_run()) && Instant::now() >= arm_at {
+            let is_unarmed = device.is_none() && inherited_reset.is_none();
+            if is_unarmed && (must_arm || guests.any_may_run()) && Instant::now() >= arm_at {
                 arm_at = Instant::now() + ARM_RETRY_DELAY;
                 device = self.arm(&status_tx);
                 if let Some(device) = &mut device {
                     terms.apply(false, &guests, |timeout| device.change_timeout(timeout));
+                    nfs.probe_in_background();
+                }
+                ping_file.store(device.as_ref().map(|device| last_ping(device, &guests)));
+            }
+            if device.is_some() || inherited_reset.is_some() {
+                let mut tainted = None;
+                if !suspension.is_active() {
+                    tainted = nfs.abort_for(guests.overdue_guest_name()).await;
+                    // That step can take seconds, and a ping on an older check would delay another guest's reset.
+                    guests.discover();
+                }
+                let overdue = guests.overdue_guest_name().or(tainted);
+                status = next_status(overdue, &suspension, status);
+            }
+            if let Some(device) = &mut device {
+                ping_unless_expiring(device, status);
+                terms.apply(status == Status::Expiring, &guests, |timeout| device.change_timeout(timeout));
+                if status != Status::Expiring {
+                    ping_file.store(Some(last_ping(device, &guests)));
                 }
             }
-            let Some(device) = &mut device else { continue };
-            let mut overdue = guests.overdue_guest_name();
-            if !suspension.is_active() {
-                overdue = nfs.overdue_guest(overdue).await;
-                // That step can take seconds, and a ping on an older check would delay another guest's reset.
-                guests.discover();
-                overdue = overdue.or_else(|| guests.overdue_guest_name());
+            if status == Status::Expiring {
+                ticker.reset_after(RECHECK_INTERVAL);
+            } else if inherited_reset.take().is_some() {
+                ticker.reset_immediately();
+            } else if stop.is_cancelled() && !guests.any_may_run() {
+                tracing::info!("no guest with a lease is running; disarming the watchdog");
+                ping_file.store(None::<LastPing>);
+                return Ok(());
             }
-            status = ping_or_expire(device, overdue, &suspension, status);
-            terms.apply(status == Status::Expiring, &guests, |timeout| device.change_timeout(timeout));
         }
     }
 
@@ -112,8 +149,13 @@ enum Status {
     Expiring,
 }
 
-/// Pings the device, unless a guest has overrun its lease and the reset is not suspended. Logs a change from `previous`.
-fn ping_or_expire(device: &mut Device, overdue: Option<String>, suspension: &Suspension, previous: Status) -> Status {
+fn last_ping(device: &Device, guests: &Guests) -> LastPing {
+    let reset_ns = now_ns() + device.timeout().as_nanos() as u64;
+    LastPing { reset_ns, earliest_deadline_ns: guests.earliest_deadline_ns() }
+}
+
+/// Logs a change from `previous`.
+fn next_status(overdue: Option<String>, suspension: &Suspension, previous: Status) -> Status {
     let status = match overdue {
         None => Status::Healthy,
         Some(_) if suspension.is_active() => Status::Tolerating,
@@ -133,16 +175,19 @@ fn ping_or_expire(device: &mut Device, overdue: Option<String>, suspension: &Sus
                 "the guest's lease has expired; unless the guest quiesces in time, the watchdog resets this host"
             );
         }
+        (None, Status::Healthy) if previous == Status::Expiring => tracing::info!("the reset is canceled"),
         (None, _) => {}
     }
+    status
+}
+
+fn ping_unless_expiring(device: &mut Device, status: Status) {
     device.set_armed_on_exit(status == Status::Expiring);
-    if status == Status::Expiring {
-        return status;
-    }
-    if let Err(error) = device.feed() {
+    if status != Status::Expiring
+        && let Err(error) = device.feed()
+    {
         tracing::error!(device = %device.path().display(), "cannot ping the watchdog: {error}");
     }
-    status
 }
 
 /// Only root may connect, because a connection arms the device, which resets this host if this process dies.
@@ -199,6 +244,7 @@ mod tests {
     use tokio::io::{AsyncBufReadExt, BufReader};
 
     use super::*;
+    use crate::guests::tests::{hung_guest, respond, until};
 
     #[test]
     fn an_overdue_guest_stops_the_pings_unless_the_reset_is_suspended() {
@@ -207,7 +253,8 @@ mod tests {
         suspension.announce_support().unwrap();
         // One iteration of the loop, and then the end of the process: "\n" is a ping, and "V" disarms the device.
         let written = |overdue: Option<&str>| {
-            ping_or_expire(&mut Device::mock(&path), overdue.map(str::to_owned), &suspension, Status::Healthy);
+            let status = next_status(overdue.map(str::to_owned), &suspension, Status::Healthy);
+            ping_unless_expiring(&mut Device::mock(&path), status);
             std::fs::read_to_string(&path).unwrap()
         };
         assert_eq!([written(None), written(Some("db"))], ["\nV", ""]);
@@ -215,6 +262,36 @@ mod tests {
         assert_eq!([written(None), written(Some("db"))], ["\nV", "\nV"]);
         suspension.deactivate().unwrap();
         assert_eq!(written(Some("db")), "");
+    }
+
+    /// Runs a process whose predecessor's last ping has run out, and returns what it first writes to the device or to
+    /// the SysRq trigger. A regular file is not a device, so it is disarmed with "V" as soon as it has been opened.
+    async fn restart(run_dir: &Path) -> [String; 2] {
+        let (device, trigger) = (run_dir.join("device"), run_dir.join("trigger"));
+        std::fs::write(&device, "").unwrap();
+        Suspension::new(run_dir).announce_support().unwrap();
+        LastPing::file(run_dir).store(Some(LastPing { reset_ns: 0, earliest_deadline_ns: 0 }));
+        let written = || [&device, &trigger].map(|path| std::fs::read_to_string(path).unwrap_or_default());
+        let monitor = LeaseMonitor { run_dir: run_dir.to_owned(), device: Some(device.clone()) };
+        tokio::select! {
+            result = monitor.run_with(CancellationToken::new(), &trigger) => panic!("{result:?}"),
+            () = until("a file is written", || written() != ["", ""]) => written(),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_restart_does_not_postpone_a_reset() {
+        let run_dir = tempfile::tempdir().unwrap();
+        let _listener = hung_guest(run_dir.path(), "db", Some(1));
+        assert_eq!(restart(run_dir.path()).await, ["", "b"], "opening the device would ping it");
+    }
+
+    #[tokio::test]
+    async fn a_restart_on_a_healthy_host_takes_the_device_over() {
+        let run_dir = tempfile::tempdir().unwrap();
+        let status = || serde_json::json!({"quiesced": true, "deadline_ns": 1});
+        tokio::spawn(respond(hung_guest(run_dir.path(), "db", Some(1)), status));
+        assert_eq!(restart(run_dir.path()).await, ["V", ""]);
     }
 
     #[tokio::test]

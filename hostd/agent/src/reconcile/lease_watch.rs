@@ -4,8 +4,8 @@
 //! guests' `config.json` before each ping of the device, once a second. One interval after the file was written, it
 //! therefore either follows the guest or no longer pings.
 //!
-//! For a guest that does not respond, the watchdog counts a whole lease from the moment at which it found the file. The
-//! leader counts from its last grant, so there must be a grant that is later than that moment.
+//! For a guest that does not respond, the watchdog counts up to a whole lease from the moment at which it found the file.
+//! The leader counts from its last grant, so there must be a grant that is later than that moment.
 
 use vmm_control::MAX_LEASE_NS;
 

@@ -54,6 +54,10 @@ impl Driver for Model {
     }
 
     fn set_timeout(&self, seconds: i32) -> nix::Result<i32> {
+        // `iTCO_wdt_set_timeout` needs four ticks.
+        if self.identity == INTEL_TCO && seconds * 1000 / self.tick_ms < 4 {
+            return Err(Errno::EINVAL);
+        }
         self.timeout.set(seconds.max(self.min_timeout));
         // The core and `hpwdt` drop only a pretimeout that no longer fits.
         if self.pretimeout.get() >= self.timeout.get() {
@@ -130,8 +134,8 @@ fn a_device_that_rounds_the_timeout_up_is_rejected() {
 #[test]
 fn a_shorter_timeout_is_reported_as_the_device_enforces_it() {
     let other = |min_timeout| Model { min_timeout, ..Model::new("Other", Pretimeout::Unknown, 0) };
-    let tco = Model { tick_ms: 600, expiries: 2, ..Model::new("iTCO_wdt", Pretimeout::ReadOnly, 0) };
-    for (driver, seconds) in [(other(1), 5), (other(8), 8), (other(10), 10), (tco, 6)] {
+    let tco = |tick_ms| Model { tick_ms, expiries: 2, ..Model::new("iTCO_wdt", Pretimeout::ReadOnly, 0) };
+    for (driver, seconds) in [(other(1), 5), (other(8), 8), (other(10), 10), (tco(600), 6), (tco(1000), 10)] {
         driver.configure().unwrap();
         assert_eq!(change_timeout(&driver, Duration::from_secs(5)), Ok(Duration::from_secs(seconds)));
         assert_eq!(driver.reset_ms(), seconds as i32 * 1000);
