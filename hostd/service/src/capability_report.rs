@@ -22,7 +22,7 @@ pub(crate) fn alarms(state: &State) -> impl Iterator<Item = Message> {
 fn weakens_safety(state: &State, host: &Host, capability: &str) -> bool {
     match capability {
         CGROUP_V2 => true,
-        // Only the watchdog aborts sockets, and only those of NFS domains.
+        // Only the watchdog aborts sockets, and iSCSI connections also time out by themselves.
         SOCKET_ABORT => {
             let data_center = state.clusters.get(&host.cluster).map(|cluster| cluster.data_center);
             let mut domains = state.domains.values().filter(|domain| Some(domain.data_center) == data_center);

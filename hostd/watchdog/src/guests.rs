@@ -152,6 +152,15 @@ impl Guest {
     }
 }
 
+/// The guests whose leases are not being renewed, and that have not quiesced.
+#[derive(Debug, Clone)]
+pub(crate) struct ExpiringGuests {
+    /// The guest that is overdue first, at `overdue_ns`.
+    pub(crate) first_name: String,
+    pub(crate) overdue_ns: u64,
+    pub(crate) pids: Vec<i32>,
+}
+
 /// The tracked guests, by the name of their run directory.
 #[derive(Debug)]
 pub struct Guests {
@@ -235,6 +244,17 @@ impl Guests {
     /// Whether any tracked guest is not known to be quiesced.
     pub fn any_may_run(&self) -> bool {
         self.count(|known| !known.is_quiesced || known.is_overdue(now_ns(), self.drain_ns())) > 0
+    }
+
+    pub(crate) fn expiring(&self) -> Option<ExpiringGuests> {
+        let (now_ns, drain_ns) = (now_ns(), self.drain_ns());
+        let renewed_ns = now_ns + self.timers.poll_lead_ns().saturating_sub(RENEWAL_TIMEOUT_NS);
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guests: Vec<_> = known.values().map(|guest| (&guest.name, *guest.known())).collect();
+        guests.retain(|(_, it)| it.is_overdue(now_ns, drain_ns) || !it.is_quiesced && it.deadline_ns < renewed_ns);
+        let (name, first) = guests.iter().min_by_key(|(_, known)| known.deadline_ns)?;
+        let pids = guests.iter().filter_map(|(_, known)| known.pid).collect();
+        Some(ExpiringGuests { first_name: name.to_string(), overdue_ns: first.deadline_ns + drain_ns, pids })
     }
 
     /// The name of a guest that has overrun its lease: it should have quiesced by now and is not known to have.

@@ -19,6 +19,7 @@
 //! - `nfs`: aborts hung NFS requests, which avoids most resets.
 //! - `program`: runs `ss` and `dmsetup`.
 //! - `restart`: keeps a restart of this process from postponing a reset.
+//! - `san`: aborts hung iSCSI and Fibre Channel requests.
 //! - `sockets`: destroys the TCP connections that may hold aborted writes.
 //! - [`suspension`]: no reset while fencing is disarmed.
 //! - [`terms`]: the shorter timers of a failover profile.
@@ -35,6 +36,7 @@ pub mod guests;
 mod nfs;
 mod program;
 mod restart;
+mod san;
 mod sockets;
 pub mod suspension;
 pub mod terms;

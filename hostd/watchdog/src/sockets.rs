@@ -2,16 +2,41 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 
 use tokio::process::Command;
 
 use crate::program;
 
+/// FIN-WAIT-1, LAST-ACK and CLOSING in `/proc/net/tcp`: shut down, with data that is not acknowledged.
+const CLOSING_STATES: [&str; 3] = ["04", "09", "0B"];
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Connection {
     pub(crate) local_port: u16,
     pub(crate) remote: SocketAddr,
+}
+
+/// The closed connections that still retransmit, in a table like `/proc/net/tcp` or `/proc/net/tcp6`.
+pub(crate) fn closing_connections(table: &str) -> Vec<Connection> {
+    let parse = |line: &str| {
+        let [_, local, remote, state, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+        let connection = Connection { local_port: parse_endpoint(local)?.port(), remote: parse_endpoint(remote)? };
+        CLOSING_STATES.contains(&state).then_some(connection)
+    };
+    table.lines().filter_map(parse).collect()
+}
+
+/// The kernel prints an address as 32-bit words in the host's byte order.
+fn parse_endpoint(text: &str) -> Option<SocketAddr> {
+    let (address, port) = text.split_once(':')?;
+    let word = |at: usize| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let bytes = (0..address.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let address = match <[u8; 4]>::try_from(&bytes[..]) {
+        Ok(v4) => IpAddr::from(v4),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?),
+    };
+    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
 }
 
 /// Succeeds without effect on a kernel without CONFIG_INET_DIAG_DESTROY. `connections` must not be empty.
@@ -54,7 +79,30 @@ async fn ss(filters: Vec<String>, action: Option<&str>) -> io::Result<BTreeSet<S
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+    use std::net::Shutdown;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_closed_connection_with_unsent_data_is_found_and_destroyed_if_the_probe_succeeds() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let remote = listener.local_addr().unwrap();
+        let (mut closed, mut open) = (TcpStream::connect(remote).unwrap(), TcpStream::connect(remote).unwrap());
+        closed.set_nonblocking(true).unwrap();
+        while closed.write(&[0; 1 << 16]).is_ok() {}
+        closed.shutdown(Shutdown::Both).unwrap();
+        let connection = Connection { local_port: closed.local_addr().unwrap().port(), remote };
+        let find = || {
+            let mut found = closing_connections(&std::fs::read_to_string("/proc/net/tcp").unwrap());
+            found.retain(|it| it.remote == remote);
+            found
+        };
+        assert_eq!(find(), [connection]);
+        request_destroy(&[connection]).await.unwrap();
+        assert_eq!(find().is_empty(), probe_destroy().await.is_ok());
+        open.write_all(b"another connection to the same server stays").unwrap();
+    }
 
     #[tokio::test]
     async fn the_probe_succeeds_exactly_if_connections_can_be_destroyed() {
@@ -62,5 +110,11 @@ mod tests {
         let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let destroyed = destroy_by_port(&[listener.local_addr().unwrap().port()].into()).await;
         assert_eq!(probe_destroy().await.is_ok(), destroyed.is_ok(), "{destroyed:?}");
+    }
+
+    #[test]
+    fn an_ipv6_endpoint_is_parsed() {
+        let parsed = parse_endpoint("B80D0120000000000000000007000000:0CBC");
+        assert_eq!(parsed, Some("[2001:db8::7]:3260".parse().unwrap()));
     }
 }

@@ -16,6 +16,7 @@ use crate::device::{Device, TIMEOUT};
 use crate::guests::{Guests, now_ns};
 use crate::nfs::Aborter;
 use crate::restart::{LastPing, SYSRQ_TRIGGER};
+use crate::san::SanMonitor;
 use crate::suspension::Suspension;
 use crate::terms::TermsSwitch;
 use crate::{WatchdogStatus, socket};
@@ -68,7 +69,7 @@ impl LeaseMonitor {
             guests.discover();
             tokio::time::sleep(FIRST_STATUS_DELAY).await;
         }
-        let (mut device, mut inherited_reset) = (None::<Device>, None);
+        let (mut device, mut san, mut inherited_reset) = (None::<Device>, None, None);
         let mut arm_at = Instant::now();
         // The device of an earlier process is still counting down.
         let (mut must_arm, mut status) = (inherited.is_some(), Status::Healthy);
@@ -96,13 +97,14 @@ impl LeaseMonitor {
                 ping_file.store(device.as_ref().map(|device| last_ping(device, &guests)));
             }
             if device.is_some() || inherited_reset.is_some() {
+                let san = san.get_or_insert_with(|| SanMonitor::start(&self.run_dir, guests.clone()));
                 let mut tainted = None;
                 if !suspension.is_active() {
                     tainted = nfs.abort_for(guests.overdue_guest_name()).await;
                     // That step can take seconds, and a ping on an older check would delay another guest's reset.
                     guests.discover();
                 }
-                let overdue = guests.overdue_guest_name().or(tainted);
+                let overdue = guests.overdue_guest_name().or(tainted).or_else(|| san.tainted_guest());
                 status = next_status(overdue, &suspension, status);
             }
             if let Some(device) = &mut device {

@@ -81,6 +81,24 @@ async fn a_new_vmm_that_never_responds_keeps_its_first_deadline() {
 }
 
 #[tokio::test]
+async fn only_a_guest_that_misses_renewals_is_expiring() {
+    let run_dir = tempfile::tempdir().unwrap();
+    let late_ns = now_ns() + 8 * SECOND_NS;
+    let _renewed = hung_guest(run_dir.path(), "renewed", None);
+    let guests = Guests::of(run_dir.path());
+    guests.discover();
+    assert!(guests.expiring().is_none());
+    let _late = hung_guest(run_dir.path(), "late", Some(late_ns));
+    let quiesced = hung_guest(run_dir.path(), "quiesced", None);
+    tokio::spawn(respond(quiesced, || serde_json::json!({"quiesced": true, "deadline_ns": 1})));
+    guests.discover();
+    until("a guest is quiesced", || guests.count(|known| known.is_quiesced) == 1).await;
+    let ExpiringGuests { first_name, overdue_ns, pids } = guests.expiring().unwrap();
+    assert_eq!((first_name.as_str(), overdue_ns), ("late", late_ns + QUIESCE_TIMEOUT_NS));
+    assert_eq!(pids, [std::process::id() as i32]);
+}
+
+#[tokio::test]
 async fn a_quiesced_vmm_that_stops_responding_becomes_overdue() {
     let run_dir = tempfile::tempdir().unwrap();
     let responses = guest(run_dir.path(), "db", "lease");

@@ -1,0 +1,207 @@
+//! Finds the iSCSI sessions and multipath maps below the disks that VMMs have open. Blocking, but does no disk I/O.
+//!
+//! Only transports on which a failed request is never delivered are reported: Fibre Channel, which has no
+//! retransmission below SCSI, and `iscsi_tcp`, whose sockets can be checked. Those of an offload adapter cannot.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use super::plan::{Session, Snapshot};
+use crate::files::read_json;
+use crate::sockets::{Connection, closing_connections};
+
+/// The prefix of the device-mapper devices that hostd creates for volumes (`hostd/storage/src/mapper.rs`).
+const VOLUME_PREFIX: &str = "quorate_";
+
+#[derive(Clone)]
+pub(super) struct Scanner {
+    root: PathBuf,
+    /// `<run_dir>/vm`.
+    vms: PathBuf,
+}
+
+/// Who uses which block devices.
+struct DeviceUsers {
+    /// The kernel names of the devices that the expiring guests have open.
+    guest_devices: BTreeSet<String>,
+    /// The fields of the mount and swap tables, among them the paths and numbers of their devices.
+    mount_fields: BTreeSet<String>,
+}
+
+enum Transport {
+    SoftwareIscsi { session: String },
+    FibreChannel,
+}
+
+/// The relevant part of a VMM configuration.
+#[derive(Deserialize)]
+struct VmmDisks {
+    disks: Vec<VmmDisk>,
+}
+
+#[derive(Deserialize)]
+struct VmmDisk {
+    on_error: Option<String>,
+}
+
+/// A missing attribute is empty, because devices disappear at any time.
+fn attribute(path: impl AsRef<Path>) -> String {
+    String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).trim().to_owned()
+}
+
+fn entries(directory: impl AsRef<Path>) -> impl Iterator<Item = PathBuf> {
+    std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn file_name(path: impl AsRef<Path>) -> String {
+    path.as_ref().file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+impl Scanner {
+    pub(super) fn new(root: PathBuf, run_dir: &Path) -> Scanner {
+        Scanner { root, vms: run_dir.join("vm") }
+    }
+
+    /// `pids` are the VMMs of the expiring guests. `tracked` names further sessions to read.
+    pub(super) fn scan(
+        &self,
+        pids: &[i32],
+        tracked: BTreeSet<String>,
+        undrained: &BTreeSet<String>,
+    ) -> io::Result<Snapshot> {
+        let mut guest_devices: BTreeSet<_> = pids.iter().flat_map(|pid| self.open_devices(*pid)).collect();
+        if !guest_devices.is_empty() && self.any_guest_ignores_errors() {
+            guest_devices.clear();
+        }
+        let mut snapshot = Snapshot::default();
+        if guest_devices.is_empty() && tracked.is_empty() {
+            return Ok(snapshot);
+        }
+        let mounts = std::fs::read(self.root.join("proc/self/mountinfo"))?;
+        let tables = format!("{}\n{}", String::from_utf8_lossy(&mounts), attribute(self.root.join("proc/swaps")));
+        let users = DeviceUsers { guest_devices, mount_fields: tables.split_whitespace().map(str::to_owned).collect() };
+
+        let luns = users.guest_devices.iter().flat_map(|it| self.lower_devices(it, self.is_volume(it)));
+        let mut used = BTreeSet::new();
+        for lun in luns.collect::<BTreeSet<_>>().iter().filter(|lun| !self.is_used_by_host(lun, &users)) {
+            let paths = self.lower_devices(lun, self.is_map(lun));
+            let transports: Option<Vec<_>> = paths.iter().map(|path| self.transport(path)).collect();
+            let Some(transports) = transports else { continue };
+            used.extend(transports.into_iter().filter_map(|transport| match transport {
+                Transport::SoftwareIscsi { session } => Some(session),
+                Transport::FibreChannel => None,
+            }));
+            if self.is_map(lun) && paths.iter().all(|path| attribute(self.block(path, "device/state")) != "running") {
+                snapshot.failed_maps.insert(attribute(self.block(lun, "dm/name")));
+            }
+        }
+
+        let read = |name: &String| Some((name.clone(), self.session(name, used.contains(name), &users)?));
+        snapshot.sessions = used.union(&tracked).filter_map(read).collect();
+        let needs_check = |name: &String| undrained.contains(name) || !tracked.contains(name);
+        if snapshot.sessions.iter().any(|(name, session)| !session.is_logged_in && needs_check(name)) {
+            // A kernel without IPv6 has no second table.
+            let ipv4 = std::fs::read_to_string(self.root.join("proc/net/tcp"))?;
+            snapshot.closing_connections = closing_connections(&(ipv4 + &attribute(self.root.join("proc/net/tcp6"))));
+        }
+        Ok(snapshot)
+    }
+
+    pub(super) fn session_directory(&self, session: &str) -> PathBuf {
+        self.root.join("sys/class/iscsi_session").join(session)
+    }
+
+    fn block(&self, device: &str, path: &str) -> PathBuf {
+        self.root.join("sys/class/block").join(device).join(path)
+    }
+
+    /// Reads only the links, because a `stat` of an open file would block on a hung NFS server.
+    fn open_devices(&self, pid: i32) -> Vec<String> {
+        let targets = entries(self.root.join(format!("proc/{pid}/fd"))).filter_map(|link| link.read_link().ok());
+        let nodes = targets.filter(|target| target.parent() == Some(Path::new("/dev"))).map(file_name);
+        nodes.filter(|name| self.block(name, "dev").exists()).collect()
+    }
+
+    /// Such a guest would lose the aborted writes unnoticed, whereas a reset leaves its disk consistent.
+    fn any_guest_ignores_errors(&self) -> bool {
+        let configs = entries(&self.vms).filter_map(|vm| read_json::<VmmDisks>(&vm.join("config.json")).ok()?);
+        configs.flat_map(|config| config.disks).any(|disk| disk.on_error.as_deref() == Some("ignore"))
+    }
+
+    fn is_volume(&self, device: &str) -> bool {
+        attribute(self.block(device, "dm/name")).starts_with(VOLUME_PREFIX)
+    }
+
+    fn is_map(&self, device: &str) -> bool {
+        attribute(self.block(device, "dm/uuid")).starts_with("mpath-")
+    }
+
+    /// The devices in the table of a stacked device, or else the device itself.
+    fn lower_devices(&self, device: &str, is_stacked: bool) -> Vec<String> {
+        if is_stacked {
+            entries(self.block(device, "slaves")).map(file_name).collect()
+        } else {
+            vec![device.to_owned()]
+        }
+    }
+
+    /// Partitions and logical volumes count as a use, unless the whole device is a guest's disk.
+    fn is_used_by_host(&self, device: &str, users: &DeviceUsers) -> bool {
+        let mapper_node = format!("/dev/mapper/{}", attribute(self.block(device, "dm/name")));
+        let names = [attribute(self.block(device, "dev")), format!("/dev/{device}"), mapper_node];
+        if names.iter().any(|name| users.mount_fields.contains(name)) {
+            return true;
+        }
+        let is_foreign = |holder: String| {
+            !self.is_volume(&holder) && (!self.is_map(&holder) || self.is_used_by_host(&holder, users))
+        };
+        !users.guest_devices.contains(device)
+            && (entries(self.block(device, "")).any(|entry| entry.join("partition").exists())
+                || entries(self.block(device, "holders")).map(file_name).any(is_foreign))
+    }
+
+    /// A SCSI disk is at `hostN/sessionN/targetN/LUN` or `hostN/rport-N/targetN/LUN`.
+    fn transport(&self, disk: &str) -> Option<Transport> {
+        let lun = self.block(disk, "device").canonicalize().ok()?;
+        let endpoint = lun.ancestors().nth(2)?;
+        let (name, host) = (file_name(endpoint), file_name(endpoint.parent()?));
+        if name.starts_with("rport-") {
+            return Some(Transport::FibreChannel);
+        }
+        let driver = attribute(self.root.join("sys/class/scsi_host").join(host).join("proc_name"));
+        (driver == "iscsi_tcp").then_some(Transport::SoftwareIscsi { session: name })
+    }
+
+    fn session(&self, name: &str, has_expiring_guest: bool, users: &DeviceUsers) -> Option<Session> {
+        let directory = self.session_directory(name);
+        let state = Some(attribute(directory.join("state"))).filter(|state| !state.is_empty())?;
+        let targets = entries(directory.join("device")).filter(|entry| file_name(entry).starts_with("target"));
+        let luns: Vec<_> = targets.flat_map(entries).collect();
+        let sum = |file: &str, radix| {
+            let parse =
+                |lun: &PathBuf| u64::from_str_radix(attribute(lun.join(file)).trim_start_matches("0x"), radix).ok();
+            luns.iter().filter_map(parse).sum()
+        };
+        let mut disks = luns.iter().flat_map(|lun| entries(lun.join("block"))).map(file_name);
+        let connection = format!("sys/class/iscsi_connection/connection{}:0", name.trim_start_matches("session"));
+        let parameter = |file: &str| attribute(self.root.join(&connection).join(file));
+        let endpoints = || {
+            let remote = SocketAddr::new(parameter("address").parse().ok()?, parameter("port").parse().ok()?);
+            Some(Connection { local_port: parameter("local_port").parse().ok()?, remote })
+        };
+        Some(Session {
+            has_expiring_guest,
+            has_host_disk: disks.any(|disk| self.is_used_by_host(&disk, users)),
+            is_logged_in: state == "LOGGED_IN",
+            recovery_timeout: Some(attribute(directory.join("recovery_tmo"))).filter(|value| !value.is_empty())?,
+            connection: endpoints(),
+            portal_port: parameter("persistent_port").parse().ok(),
+            pending_commands: sum("device_busy", 10),
+            completed_commands: sum("iodone_cnt", 16),
+        })
+    }
+}
