@@ -121,7 +121,7 @@ pub enum Scenario {
     Storage,
     /// Storage domains of each type on Debian hosts: snapshots, thin growth, the loss of the SPM, imports.
     Domains,
-    /// Debian hosts lose the network and their NFS server for a minute, with fencing armed and disarmed.
+    /// Debian hosts lose the network together with their NFS server or iSCSI target.
     Outage,
     /// Live-migrate a guest back and forth between two hosts.
     Migrate,
@@ -285,8 +285,8 @@ pub struct ScenarioOptions {
     /// Inject only this fault (scenario `host-loss`).
     #[arg(long, value_enum)]
     pub blow: Option<host_loss::Fault>,
-    /// Run only these comma-separated parts (scenarios `domains`, `enterprise-linux`, `passthrough`, `q35` and
-    /// `topology`).
+    /// Run only these comma-separated parts (scenarios `domains`, `enterprise-linux`, `outage`, `passthrough`,
+    /// `q35` and `topology`).
     #[arg(long, value_parser = part_names(), value_delimiter = ',')]
     pub parts: Vec<String>,
     /// Make disks acknowledge FLUSH without persisting data. Power-loss scenarios must then fail.
@@ -332,7 +332,10 @@ fn part_names() -> PossibleValuesParser {
     let q35 = q35::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
     let enterprise_linux = enterprise_linux::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
     let topology = network::topology::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
-    PossibleValuesParser::new(domains.chain(enterprise_linux).chain(passthrough).chain(q35).chain(topology))
+    let outage = domains::outage::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+    PossibleValuesParser::new(
+        domains.chain(enterprise_linux).chain(outage).chain(passthrough).chain(q35).chain(topology),
+    )
 }
 
 /// Runs scenarios on a fresh lab, then shuts it down.
@@ -421,7 +424,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Storage => storage::run(stage).await,
         Scenario::Domains => domains::run(stage, &options.parts()?, runs(50)).await,
         Scenario::Q35 => q35::run(stage, &options.parts()?).await,
-        Scenario::Outage => domains::outage::run(stage).await,
+        Scenario::Outage => domains::outage::run(stage, &options.parts()?).await,
         Scenario::OutsideGuests => outside_guests::run(stage, options.guests.as_deref()).await,
         Scenario::Restart => restart::run(stage, runs(50)).await,
         Scenario::Failover => failover::run(stage, runs(20), options).await,

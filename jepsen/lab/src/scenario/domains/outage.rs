@@ -1,10 +1,13 @@
-//! `lab show outage`: the switch of all hosts and of the NFS server is down for a minute, with fencing armed and then
-//! disarmed. No host may be reset, and no guest lost.
+//! `lab show outage`: the switch of all hosts and of the storage server is down. No host may be reset, and no
+//! guest lost.
+
+mod iscsi;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use clap::ValueEnum;
 
 use super::{SERVER, prepare, script};
 use crate::control::LinkChange;
@@ -18,8 +21,27 @@ const OUTAGE: Duration = Duration::from_secs(60);
 const GUESTS: [(&str, &str, &str, HostId); 3] =
     [("ha4", "nfs4", "--ha", HostId(2)), ("ha3", "nfs3", "--ha", HostId(3)), ("plain", "nfs4", "", HostId(2))];
 
-pub async fn run(stage: &Stage) -> Result<()> {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Part {
+    /// An outage of a minute under guests on NFS 3 and 4, with fencing armed and then disarmed.
+    Nfs,
+    /// An outage under guests on iSCSI, with and without multipath, and a check for late writes.
+    Iscsi,
+}
+
+/// Runs all parts if `parts` is empty.
+pub(crate) async fn run(stage: &Stage, parts: &[Part]) -> Result<()> {
     prepare(stage, "trust_clock = true").await?;
+    for part in Part::value_variants().iter().filter(|part| parts.is_empty() || parts.contains(part)) {
+        match part {
+            Part::Nfs => run_nfs(stage).await?,
+            Part::Iscsi => iscsi::run(stage).await?,
+        }
+    }
+    Ok(())
+}
+
+async fn run_nfs(stage: &Stage) -> Result<()> {
     script(stage, HostId(2), "outage add").await?;
     for (name, domain, options, host) in GUESTS {
         script(stage, host, &format!("outage start {name} {domain} {options}")).await?;
@@ -66,13 +88,20 @@ async fn interrupt_network(stage: &Stage) -> Result<()> {
         stage.link(host, LinkChange::Heal).await?;
     }
     for host in stage.hosts() {
-        // A host that was reset needs more than one timeout to boot.
-        let is_booted = async || Ok(stage.sh(host, "systemctl is-active hostd").await.ok());
-        stage.until("the host is booted", Duration::from_secs(300), is_booted).await?;
-        let log = format!("journalctl -q -o short-monotonic -u quorate-watchdog --since @{}", since.trim());
-        stage.sh(host, &log).await?.lines().for_each(|line| println!("  {line}"));
+        watchdog_log(stage, host, &since).await?;
     }
     Ok(())
+}
+
+/// Prints and returns the log from `since`, which is the output of `date +%s`.
+async fn watchdog_log(stage: &Stage, host: HostId, since: &str) -> Result<String> {
+    // A host that was reset needs more than one timeout to boot.
+    let is_booted = async || Ok(stage.sh(host, "systemctl is-active hostd").await.ok());
+    stage.until("the host is booted", Duration::from_secs(300), is_booted).await?;
+    let command = format!("journalctl -q -o short-monotonic -u quorate-watchdog --since @{}", since.trim());
+    let log = stage.sh(host, &command).await?;
+    log.lines().for_each(|line| println!("  {line}"));
+    Ok(log)
 }
 
 /// The pid and start time of each guest's vmm.
