@@ -95,6 +95,7 @@ fn check(host: &Host) -> Vec<Message> {
     alarms.extend(stalled_pools(member, &fold).take(GUESTS_SHOWN));
     alarms.extend(crash_loops(&fold));
     alarms.extend(stuck_webhooks(host, &fold));
+    alarms.extend(host.failed_history_checks.borrow().alarm(&fold.state, own));
     alarms.extend(reservations(&fold));
     let waiting = host.duties.waiting(&fold).into_iter().take(GUESTS_SHOWN);
     alarms.extend(waiting.map(|(vm, why)| {

@@ -33,6 +33,7 @@ use crate::drain::Drain;
 use crate::facts::{self, FactsError};
 use crate::grants::wire::HEARTBEAT;
 use crate::grants::{self, Grants};
+use crate::history_alarm::{self, FailedHistoryChecks};
 use crate::leader_tasks::{self, DutiesHandle};
 use crate::lease::{self, LeaseConfig, LeaseHandle};
 use crate::member::Member;
@@ -110,6 +111,7 @@ pub struct Host {
     pub samples_directory: PathBuf,
     /// The client for usage history that is older than the samples.
     pub warehouse: Warehouse,
+    pub(crate) failed_history_checks: watch::Receiver<FailedHistoryChecks>,
     /// The status of the watchdog that enforces this host's leases.
     pub watchdog: watch::Receiver<::watchdog::WatchdogStatus>,
     /// The handlers of [`Host::serve_peers`].
@@ -188,6 +190,8 @@ impl Host {
         };
         let (latest, samples) = watch::channel(None);
         driver.spawn(sampler.task(latest));
+        let (history_checks, failed_history_checks) = watch::channel(FailedHistoryChecks::default());
+        driver.spawn(history_alarm::task(member.clone(), history_checks));
         let memory = memory::start(&driver, cluster.clone(), agent.clone(), &config.run_dir);
         let fold = member.node().watch_fold();
         let histories = move || fold.borrow().state.histories.iter().map(|(seq, id)| (*seq, *id)).collect();
@@ -223,6 +227,7 @@ impl Host {
             site_certificate,
             samples,
             warehouse: Warehouse::default(),
+            failed_history_checks,
             samples_directory: config.samples_dir(),
             watchdog,
             late_routes: Default::default(),

@@ -21,6 +21,7 @@ mod backup;
 mod backup_report;
 mod capability_report;
 mod fence_results;
+mod history_alarm;
 pub mod host;
 mod memory_report;
 mod network_alarms;

@@ -80,6 +80,8 @@ export const messagesInKorean: MessageCatalog = {
     `${host} 호스트에서 KSM을 제어할 수 없습니다${detail(why)}. CONFIG_KSM이 있는 커널을 사용하고 hostd가 /sys에 쓸 수 있게 하거나, 클러스터의 KSM을 끄십시오.`,
   "webhook-stuck": ({ webhook, why }) =>
     `${webhook} 웹훅으로 이벤트를 전송하지 못했습니다${detail(why)}. 이벤트는 보관되었다가 다시 전송됩니다: \`quorate webhook list\``,
+  "history-not-recorded": ({ hosts }) =>
+    `이력 호스트(${hosts})에 기록 중인 데이터 웨어하우스가 없어 보존 기간이 지난 사용량 샘플이 유실됩니다. 원인을 확인하십시오: \`quorate site history\``,
   "background-task-fails": ({ host, task, why }) =>
     `${host} 호스트의 백그라운드 작업(${task})이 계속 실패합니다${detail(why)}. 로그를 확인하십시오: \`quorate host log ${host}\``,
   "consensus-stopped": ({ why }) => `이 호스트의 Raft 합의 처리가 중지되었습니다${detail(why)}. hostd를 다시 시작하고 로그를 확인하십시오.`,

@@ -107,6 +107,16 @@ impl Warehouse {
         Ok(views.collect())
     }
 
+    /// Whether the warehouse of any host has current usage statistics.
+    pub async fn is_recording(&self, member: &Member) -> bool {
+        let now_ms = member.now_ms();
+        // An empty period, because gaps in the past do not matter.
+        let needed = Requirement { min_seq: Seq(0), from_ms: now_ms as i64, to_ms: now_ms as i64 };
+        let Some((host, status)) = self.most_complete(member, needed).await else { return false };
+        self.0.store(host.0, Ordering::Relaxed);
+        status.lag(needed.min_seq, now_ms).is_none_or(|lag| lag.statistics_until.is_none())
+    }
+
     /// The first host whose warehouse has the whole period, or else the one that lacks least. All hosts are queried
     /// only as a last resort, because an administrator may have configured a `dwhd` on any of them.
     async fn most_complete(&self, member: &Member, needed: Requirement) -> Option<(HostId, WarehouseStatus)> {
