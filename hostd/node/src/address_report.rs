@@ -5,25 +5,21 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
 use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use hostd_api::rows::Message;
 use statemachine::reasons;
 use statemachine::{HostId, State};
 use tokio::time::Instant;
 
 use crate::background::{Pass, PassResult, Task};
-use crate::known_peers::REPORT_LIFETIME;
+use crate::broadcast::{REPORT_INTERVAL, broadcast};
 use crate::member::Member;
 use crate::peer::kind;
-
-/// The interval, and the timeout of one report. One lost report does not clear the alarm.
-pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(REPORT_LIFETIME.as_secs() / 5);
 
 pub fn task(member: Arc<Member>) -> Task {
     Task::new("address-report", REPORT_INTERVAL, member, |member| report(member).boxed()).real_time()
@@ -37,21 +33,8 @@ pub async fn run(member: Arc<Member>) {
 
 async fn report(member: &Member) -> PassResult {
     let Some(address) = changed_address(member, &member.fold().state, member.own()) else { return Ok(Pass::Done) };
-    broadcast(member, kind::ADDRESS, Bytes::from(address)).await
-}
-
-/// Fails only if no other host accepts the report, because some may be down or run an older release.
-pub(crate) async fn broadcast(member: &Member, kind: PeerKind, body: Bytes) -> PassResult {
-    let mut calls = Vec::new();
-    for (host, _) in member.fold().state.hosts.iter() {
-        if *host != member.own() {
-            calls.push(member.node().peer_call(*host, kind, body.clone(), REPORT_INTERVAL));
-        }
-    }
-    match join_all(calls).await.into_iter().reduce(Result::or) {
-        Some(Err(error)) => Err(format!("no other host accepts the report: {error}")),
-        _ => Ok(Pass::Done),
-    }
+    let is_reporting = |host| member.reported_addresses.get(host, Instant::now()).is_some();
+    broadcast(member, kind::ADDRESS, Bytes::from(address), is_reporting).await
 }
 
 pub struct AddressHandler(pub Weak<Member>);

@@ -27,6 +27,7 @@ pub mod admission;
 pub mod admit;
 pub mod auth;
 pub mod background;
+mod broadcast;
 pub mod ca;
 pub mod capabilities;
 pub mod certificates;

@@ -15,8 +15,8 @@ use hostd_api::status::task_alarm_prefix;
 use statemachine::{HostId, State, codec};
 use tokio::time::Instant;
 
-use crate::address_report::{REPORT_INTERVAL, broadcast};
 use crate::background::{Pass, PassResult, Task};
+use crate::broadcast::{REPORT_INTERVAL, broadcast};
 use crate::member::Member;
 use crate::peer::kind;
 
@@ -36,8 +36,10 @@ async fn report(member: &Member, had_errors: &mut bool) -> PassResult {
     if !std::mem::replace(had_errors, !errors.is_empty()) && errors.is_empty() {
         return Ok(Pass::Done);
     }
+    let is_reporting = |host| member.reported_task_errors.get(host, Instant::now()).is_some_and(|it| !it.is_empty());
+    let sent = broadcast(member, kind::FAILING_TASKS, Bytes::from(codec::encode(&errors)), is_reporting).await;
     // As a failure, an undelivered report would itself be reported, and so outlast its cause.
-    Ok(broadcast(member, kind::FAILING_TASKS, Bytes::from(codec::encode(&errors))).await.unwrap_or(Pass::Skipped))
+    Ok(sent.unwrap_or(Pass::Skipped))
 }
 
 /// By task name.
