@@ -21,6 +21,9 @@ pub(super) const SITE_DIR: &str = "/run/site";
 /// The LAN is 198.18.0.0/16, from the range for benchmarks (RFC 2544).
 const LAN: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
 const CONCURRENT_JOINS: usize = 4;
+/// The first hosts to join include the Raft members. The others run at a lower priority, because a real leader does not
+/// wait for a CPU while a hundred other hosts boot.
+const PRIORITY_HOSTS: usize = 1 + 2 * CONCURRENT_JOINS;
 const WATCHDOG_STATUS: &[u8] = b"{\"armed\":{\"device\":\"/dev/none\",\"timeout_ms\":10000}}\n";
 
 /// PID 1 of a host, which runs the services as the package's units do. It exits when its standard input is closed, also
@@ -155,7 +158,8 @@ impl Hosts {
             fs::write(host.home.join("boot_id"), format!("{}\n", Uuid::new_v4()))?;
             let watchdog = mock_watchdog(&host.run_dir.join("watchdog.sock"))?;
             // The new /sys of `ip netns exec` has no cgroups, which the hosts would share.
-            let unshare = Command::new("ip")
+            let unshare = Command::new("nice")
+                .args(["-n", if *index < PRIORITY_HOSTS { "0" } else { "10" }, "ip"])
                 .args(["netns", "exec", &host.name, "unshare", "--pid", "--fork", "--kill-child", "--mount-proc"])
                 .args(["sh", "-ec", INIT, TESTSITE])
                 .arg(&host.home)
