@@ -5,7 +5,7 @@
 
 use std::io::Write;
 
-use vm_memory::bitmap::{AtomicBitmap, BS};
+use vm_memory::bitmap::{AtomicBitmap, BS, Bitmap};
 use vm_memory::{
     GuestAddress, GuestMemoryBackend, GuestMemoryError, VolatileMemory, VolatileMemoryError, VolatileSlice,
 };
@@ -128,9 +128,14 @@ impl<'a> Pages<'a> {
     }
 
     fn fill(&self, data: &[u8]) -> Result<(), MemoryCopyError> {
+        let target = self.part(0, data.len())?;
+        let start = target.ptr_guard_mut();
         for (nth, piece) in data.chunks(COPY_CHUNK_BYTES).enumerate() {
-            self.part(nth * COPY_CHUNK_BYTES, piece.len())?.copy_from(piece);
+            // SAFETY: `target` is mapped and as long as `data`, which is not guest memory.
+            unsafe { start.as_ptr().add(nth * COPY_CHUNK_BYTES).copy_from_nonoverlapping(piece.as_ptr(), piece.len()) };
         }
+        // Not after each piece, as `copy_from` would: the atomic operation stalls until the stores before it are done.
+        target.bitmap().mark_dirty(0, data.len());
         Ok(())
     }
 }
@@ -266,6 +271,17 @@ mod tests {
 
         let mut writer = GuestWriter::start(Vec::new(), &header()).unwrap();
         assert!(matches!(send_all(&source, &mut writer, |pages, _| pages < 512), Err(MemoryCopyError::GivenUp)));
+    }
+
+    #[test]
+    fn received_bytes_change_and_mark_only_their_own_range() {
+        let target = memory(&Layout::new(16 << 20, 16 << 20));
+        let data: Vec<u8> = (0..2 * PAGE + 7).map(|at| (at % 251) as u8 + 1).collect();
+        put_pages(&target, PAGE_BYTES + 100, &data).unwrap();
+        assert!(contents(&target)[..5 * PAGE] == [&[0; PAGE + 100][..], &data, &[0; 2 * PAGE - 107]].concat());
+        let region = target.find_region(GuestAddress(0)).unwrap();
+        assert_eq!(Vec::from_iter((0..8).filter(|page| region.bitmap().dirty_at(page * PAGE))), [1, 2, 3]);
+        assert!(put_pages(&target, (16 << 20) - PAGE_BYTES, &data).is_err());
     }
 
     proptest! {
