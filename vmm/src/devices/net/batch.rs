@@ -49,6 +49,12 @@ impl Tap for BatchedTap {
         result
     }
 
+    fn take_staged_frames(&self, take: &mut dyn FnMut(&mut [u8]) -> bool) {
+        let mut read_ahead = self.read_ahead.borrow_mut();
+        read_ahead.refill(&mut self.ring.borrow_mut(), self.tap.descriptor());
+        while read_ahead.take_if(&mut *take) {}
+    }
+
     unsafe fn write_frame(&self, buffers: &[libc::iovec]) -> io::Result<()> {
         // SAFETY: guaranteed by the caller.
         unsafe { self.tap.write_frame(buffers) }

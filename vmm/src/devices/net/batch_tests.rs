@@ -5,6 +5,8 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex};
 
+use virtio_bindings::virtio_config::VIRTIO_F_VERSION_1;
+use virtio_bindings::virtio_net::VIRTIO_NET_F_MRG_RXBUF;
 use vm_memory::bitmap::Bitmap;
 use vm_memory::{GuestAddress, GuestMemoryBackend, GuestMemoryRegion, MmapRegion};
 
@@ -102,12 +104,16 @@ fn payloads(messages: &[Vec<u8>]) -> Vec<&[u8]> {
 
 impl Nic {
     fn new(mode: Mode) -> Self {
+        Self::with_features(mode, FEATURES | 1 << VIRTIO_F_VERSION_1)
+    }
+
+    fn with_features(mode: Mode, features: u64) -> Self {
         let ((socket, wire), calls, metrics) = (socket_tap(), Arc::default(), Arc::default());
         let tap = BatchedTap::wrap("lan", Box::new(RecordingTap { socket, calls: Arc::clone(&calls), mode }));
         let mut engine = Engine::new(tap, Arc::clone(&metrics));
         let (driver, mut activation) = activated(FEATURES, QUEUE_SIZES);
         let [receive, transmit] = [RECEIVE, TRANSMIT].map(|index| activation.take(index, MAX_BUFFERS).unwrap().0);
-        engine.activate(receive, transmit, NegotiatedParameters::new(activation.features, 1500));
+        engine.activate(receive, transmit, NegotiatedParameters::new(features, 1500));
         Self { driver, engine, wire, calls, metrics, buffers: Vec::new() }
     }
 
@@ -149,18 +155,20 @@ impl Nic {
         }
     }
 
-    /// Takes the frames that have reached the guest, and checks that their pages are dirty.
+    /// Takes the next filled receive buffer, and checks that its page is dirty.
+    fn next_buffer(&mut self) -> Option<Vec<u8>> {
+        let (head, len) = self.driver.try_used(RX)?;
+        let at = self.buffers[usize::from(head)];
+        assert!(self.driver.memory.find_region(GuestAddress(at)).unwrap().bitmap().dirty_at(at as usize));
+        Some(self.driver.bytes(at, len as usize))
+    }
+
+    /// Takes the frames that have reached the guest.
     fn received(&mut self) -> Vec<Vec<u8>> {
-        let mut next_buffer = || {
-            let (head, len) = self.driver.try_used(RX)?;
-            let at = self.buffers[usize::from(head)];
-            assert!(self.driver.memory.find_region(GuestAddress(at)).unwrap().bitmap().dirty_at(at as usize));
-            Some(self.driver.bytes(at, len as usize))
-        };
         let next_message = || {
-            let mut bytes = next_buffer()?;
+            let mut bytes = self.next_buffer()?;
             for _ in 1..FrameHeader::decode(bytes.first_chunk().unwrap()).buffers {
-                bytes.extend(next_buffer().unwrap());
+                bytes.extend(self.next_buffer().unwrap());
             }
             Some(bytes)
         };
@@ -239,6 +247,37 @@ fn a_backlog_is_received_in_order_and_in_batches_with_io_uring() {
     assert!(payloads(&received) == payloads(&sent));
     let plain_reads = locked(&nic.calls).reads.len();
     assert!(plain_reads < 20, "{plain_reads} plain reads");
+}
+
+#[test]
+fn the_guest_receives_the_same_bytes_with_and_without_batches_with_io_uring() {
+    let unknown_flags = FrameHeader { flags: 0xf2, buffers: 7, ..PLAIN };
+    let unnegotiated = FrameHeader { gso_type: 3, ..SEGMENTS };
+    // Among others: too short, longer than the MTU, and the lengths around a full buffer for both header sizes.
+    let odd = [(unknown_flags, 60), (unnegotiated, 100), (PLAIN, 5), (PLAIN, 1519), (SEGMENTS, 2000)];
+    let odd = odd.into_iter().chain((1524..1528).map(|len| (SEGMENTS, len)));
+    let mut sent = small_messages(20);
+    for (seed, (header, len)) in odd.enumerate() {
+        sent.push(message(header, len, seed));
+        sent.extend(small_messages(4));
+    }
+    let legacy = FEATURES & !(1 << VIRTIO_NET_F_MRG_RXBUF | 1 << VIRTIO_F_VERSION_1);
+    for (features, dropped) in [(FEATURES, 3), (legacy | 1 << VIRTIO_F_VERSION_1, 7), (legacy, 5)] {
+        let [plain, batched] = [Mode::Plain, Mode::Batched].map(|mode| {
+            let mut nic = Nic::with_features(mode, features);
+            nic.send(&sent);
+            // The buffers run out again and again, also in the middle of a frame.
+            for _ in 0..sent.len() + 4 {
+                nic.offer(1);
+                nic.serve();
+            }
+            let NetMetrics { rx_frames, rx_bytes, rx_dropped, .. } = &*nic.metrics;
+            let counters = [rx_frames, rx_dropped, rx_bytes].map(|counter| counter.get());
+            (Vec::from_iter(std::iter::from_fn(|| nic.next_buffer())), counters)
+        });
+        assert_eq!(batched.1[..2], [sent.len() as u64 - dropped, dropped], "features {features:#x}");
+        assert!(plain == batched, "features {features:#x}");
+    }
 }
 
 #[test]

@@ -75,14 +75,27 @@ impl ReadAhead {
     ///
     /// The buffers must be mapped and writable.
     pub unsafe fn take(&mut self, buffers: &[libc::iovec]) -> Option<usize> {
-        let (frame, slots) = (self.held.pop_front()?, self.slots.as_ref()?);
-        // SAFETY: the frame lies within the mapping, which the caller's buffers cannot point to.
-        let bytes =
-            unsafe { scatter(std::slice::from_raw_parts(slots.as_ptr().add(frame.start), frame.len()), buffers) };
+        let mut bytes = None;
+        self.take_if(|frame| {
+            // SAFETY: guaranteed by the caller, whose buffers cannot point to the mapping.
+            bytes = Some(unsafe { scatter(frame, buffers) });
+            true
+        });
+        bytes
+    }
+
+    /// Passes the oldest held frame to `take`, and removes it if that returns true. Returns whether it was removed.
+    pub fn take_if(&mut self, take: impl FnOnce(&mut [u8]) -> bool) -> bool {
+        let (Some(frame), Some(slots)) = (self.held.front(), &self.slots) else { return false };
+        // SAFETY: the frame lies within the mapping, and this is the only reference to it.
+        if !take(unsafe { std::slice::from_raw_parts_mut(slots.as_ptr().add(frame.start), frame.len()) }) {
+            return false;
+        }
+        self.held.pop_front();
         if self.held.is_empty() && std::mem::take(&mut self.holds_large_frame) {
             self.slots = None;
         }
-        Some(bytes)
+        true
     }
 
     #[cfg(test)]

@@ -108,8 +108,13 @@ impl Receiver {
 
     /// Receives a bounded number of frames.
     pub fn serve(&mut self, tap: &dyn Tap, metrics: &NetMetrics) -> Result<ReceiveResult, QueueError> {
-        // SAFETY: `fill` passes mapped and writable buffers.
-        let result = self.fill(&mut |list| unsafe { tap.read_frame(list) }, metrics)?;
+        let result = self.pass(|receiver| {
+            if receiver.copy_staged_frames(tap, metrics)? {
+                return Ok(None);
+            }
+            // SAFETY: `step` passes mapped and writable buffers.
+            receiver.step(&mut |list| unsafe { tap.read_frame(list) }, metrics)
+        })?;
         self.notify()?;
         Ok(result)
     }
@@ -134,10 +139,18 @@ impl Receiver {
 
     /// Receives a bounded number of frames from `read`, without notifying the driver.
     pub(super) fn fill(&mut self, read: &mut ReadFrame<'_>, metrics: &NetMetrics) -> Result<ReceiveResult, QueueError> {
+        self.pass(|receiver| receiver.step(read, metrics))
+    }
+
+    /// Repeats `step` until it returns a reason to wait or the pass is full, and completes the filled chains.
+    fn pass(
+        &mut self,
+        mut step: impl FnMut(&mut Self) -> Result<Option<ReceiveResult>, QueueError>,
+    ) -> Result<ReceiveResult, QueueError> {
         self.queue.disable_doorbell()?;
         let mut wait = None;
         for _ in 0..FRAMES_PER_PASS {
-            wait = self.step(read, metrics)?;
+            wait = step(self)?;
             if wait.is_some() || self.used.len() >= CHAINS_PER_PASS {
                 break;
             }
@@ -146,6 +159,62 @@ impl Receiver {
         self.needs_notification |= !self.used.is_empty();
         self.used.clear();
         Ok(wait.unwrap_or(ReceiveResult::More))
+    }
+
+    /// Delivers frames that the tap has read ahead, up to the first that needs [`step`](Self::step). Returns whether
+    /// there were any.
+    fn copy_staged_frames(&mut self, tap: &dyn Tap, metrics: &NetMetrics) -> Result<bool, QueueError> {
+        if self.split.is_some() {
+            return Ok(false);
+        }
+        let (mut frames, mut bytes, mut error) = (0, 0, None);
+        tap.take_staged_frames(&mut |message| match self.copy_to_one_chain(message) {
+            Ok(false) => false,
+            Ok(true) => {
+                frames += 1;
+                bytes += (message.len() - HEADER_BYTES) as u64;
+                true
+            }
+            Err(cause) => {
+                error = Some(cause);
+                false
+            }
+        });
+        if frames > 0 {
+            metrics.rx_frames.add(frames);
+            metrics.rx_bytes.add(bytes);
+        }
+        error.map_or(Ok(frames > 0), Err)
+    }
+
+    /// Delivers a header and its frame with a single write, if they are valid and fit into the next chain.
+    fn copy_to_one_chain(&mut self, message: &mut [u8]) -> Result<bool, QueueError> {
+        let Some((header, frame)) = message.split_first_chunk() else { return Ok(false) };
+        let header = self.validate(FrameHeader::decode(header), frame.len());
+        let Some(header) = header.filter(|_| self.used.len() < CHAINS_PER_PASS) else { return Ok(false) };
+        self.fetch(1)?;
+        let header_bytes = self.agreed.header_bytes;
+        // A legacy driver's header is shorter than the tap's.
+        let message = &mut message[HEADER_BYTES - header_bytes..];
+        let Some(AvailableChain { chain, .. }) = self.pool.front().filter(|ready| ready.bytes >= message.len() as u64)
+        else {
+            return Ok(false);
+        };
+        message[..header_bytes].copy_from_slice(&FrameHeader { buffers: 1, ..header }.encode()[..header_bytes]);
+        if !chain.writable.write(self.queue.memory(), message) {
+            return Err(copy_failed(&self.queue, chain.head));
+        }
+        self.used.push((chain.head, message.len() as u32));
+        self.take_first();
+        self.small_frames = self.small_frames.saturating_add(1);
+        Ok(true)
+    }
+
+    /// The header for the guest, unless the frame violates the negotiated features.
+    fn validate(&self, header: FrameHeader, frame_bytes: usize) -> Option<FrameHeader> {
+        let limit = if header.is_segmented() { MAX_FRAME_BYTES } else { self.agreed.frame_limit };
+        let has_length = (MIN_FRAME_BYTES..=limit).contains(&frame_bytes);
+        header.toward_guest(self.agreed.to_guest, frame_bytes).ok().filter(|_| has_length)
     }
 
     /// Whether the next read gets several chains. Without mergeable buffers a frame has one chain, however short.
@@ -254,11 +323,8 @@ impl Receiver {
         // Mark the pages first: guest memory has changed even if the frame is dropped.
         self.mark_written(bytes, listed)?;
         let frame_bytes = bytes.saturating_sub(self.agreed.header_bytes as u64) as usize;
-        let limit = if header.is_segmented() { MAX_FRAME_BYTES } else { self.agreed.frame_limit };
-        let has_length = (MIN_FRAME_BYTES..=limit).contains(&frame_bytes);
         let fits = self.agreed.mergeable || bytes <= listed.bytes;
-        let validated = header.toward_guest(self.agreed.to_guest, frame_bytes);
-        let (Ok(header), true, true) = (validated, has_length, fits) else {
+        let Some(header) = self.validate(header, frame_bytes).filter(|_| fits) else {
             metrics.rx_dropped.add(1);
             return Ok(());
         };

@@ -82,6 +82,10 @@ pub trait Tap: Send {
     /// The buffers must be mapped and writable.
     unsafe fn read_frame(&self, buffers: &[libc::iovec]) -> io::Result<usize>;
 
+    /// Passes the frames that are read ahead in batches to `take`, in order, until it returns false. That frame must be
+    /// unchanged, and is the next one to be read.
+    fn take_staged_frames(&self, _take: &mut dyn FnMut(&mut [u8]) -> bool) {}
+
     /// Writes one frame. Returns `WouldBlock` if there is no space for it now.
     ///
     /// # Safety
