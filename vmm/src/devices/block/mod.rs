@@ -26,6 +26,7 @@ use std::path::PathBuf;
 
 mod alignment;
 pub mod backend;
+mod busy_poll;
 pub mod config;
 pub mod device;
 pub(crate) mod dirty;

@@ -13,6 +13,7 @@ use vmm_control::DiskConfig;
 
 use super::BlockError;
 use super::backend::Backend;
+use super::busy_poll::BusyPoll;
 use super::config::{BlockConfig, Geometry, SECTOR_BYTES, ScsiIdentity};
 use super::disk::{self, FileFacts, OpenDisk, ReopenError};
 use super::engine::{Engine, QueueState, ServeOutcome, Virtqueues};
@@ -195,6 +196,8 @@ pub(super) fn start(
         engine,
         received,
         wake,
+        driver_poll: BusyPoll::default(),
+        storage_poll: BusyPoll::default(),
         link: Arc::downgrade(&link),
         active: None,
         drains: Vec::new(),
@@ -220,6 +223,10 @@ struct DiskThread {
     engine: Engine,
     received: Receiver<Command>,
     wake: Arc<EventNotifier>,
+    /// For waits without a request in flight. A driver can respond at once even if the storage is too slow for polling.
+    driver_poll: BusyPoll,
+    /// For waits with one request in flight.
+    storage_poll: BusyPoll,
     link: std::sync::Weak<Link>,
     active: Option<Active>,
     /// The callers waiting for a drain. Lease expiry, VM shutdown and hot unplug can overlap.
@@ -275,8 +282,8 @@ impl DiskThread {
         self.shut_down();
     }
 
-    /// Sleeps until there is something to do.
-    fn wait(&self, poll_after: Option<Duration>) {
+    /// Waits until there is something to do.
+    fn wait(&mut self, poll_after: Option<Duration>) {
         let timeout = poll_after.map_or(PollTimeout::NONE, poll_timeout);
         let mut fds = vec![readable(&self.wake)];
         if let Some(active) = &self.active {
@@ -285,8 +292,14 @@ impl DiskThread {
         if let Some(backend) = self.engine.backend() {
             fds.push(readable(backend.completions()));
         }
-        match poll(&mut fds, timeout) {
-            Ok(_) | Err(nix::errno::Errno::EINTR) => {}
+        let waited = match self.engine.in_flight() {
+            0 => self.driver_poll.wait(&mut fds, timeout),
+            1 => self.storage_poll.wait(&mut fds, timeout),
+            // The storage has work while this thread wakes, and polling would take CPU time from worker threads.
+            _ => poll(&mut fds, timeout).map(drop),
+        };
+        match waited {
+            Ok(()) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => {
                 // Only a corrupt descriptor table causes this. The disk keeps working, slowly.
                 tracing::error!(disk = %self.name, %error, "poll failed in the disk thread");
