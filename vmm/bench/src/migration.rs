@@ -123,7 +123,18 @@ fn unmap_zero_pages(memory: &GuestMemory) -> Result<()> {
     Ok(())
 }
 
+/// Touches and frees as much memory as a run needs. In a VM with free page reporting, the hypervisor would otherwise
+/// have to supply a varying part of it during the run, which takes several times as long as the copy.
+fn warm_free_memory(bytes: u64) -> Result<()> {
+    for region in allocate(&Layout::new(bytes, bytes), None)?.iter() {
+        // SAFETY: the range is the region's mapping, which nothing else uses.
+        unsafe { region.as_ptr().write_bytes(1, region.len() as usize) };
+    }
+    Ok(())
+}
+
 fn measure(source: &GuestMemory, bytes: u64, transport: Transport) -> Result<Sample> {
+    warm_free_memory(bytes)?;
     let target = allocate(&Layout::new(bytes, bytes), None)?;
     let (near, far) = connect(if let Transport::Direct(count, _) = transport { count } else { 1 })?;
     let mut recorder = Recorder::start(DeviceThreads::Process(nix::unistd::getpid()))?;
