@@ -14,7 +14,7 @@ use crate::files::StateFile;
 use crate::guests::now_ns;
 
 /// Works regardless of the sysctl `kernel.sysrq`. `reboot(2)` shuts the disks down first, which hangs with the storage.
-pub(crate) const SYSRQ_TRIGGER: &str = "/proc/sysrq-trigger";
+pub(crate) const SYSRQ_TRIGGER: &str = "proc/sysrq-trigger";
 
 /// Written after each ping, and removed when the device is disarmed. Times are nanoseconds of `CLOCK_BOOTTIME`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

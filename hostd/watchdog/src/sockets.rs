@@ -73,6 +73,10 @@ async fn ss(filters: Vec<String>, action: Option<&str>) -> io::Result<BTreeSet<S
     let mut ss = Command::new("ss");
     ss.args(["--no-header", "--tcp", "--numeric", "--extended"]).args(action);
     ss.args(["state", "connected", "exclude", "time-wait"]).arg(format!("( {} )", filters.join(" or ")));
+    if cfg!(test) {
+        // A port that a test has bound on loopback may also be the port of a real server.
+        ss.args(["and", "dst", "127.0.0.1"]);
+    }
     let cookie = |line: &str| line.split_whitespace().find(|field| field.starts_with("sk:")).unwrap_or(line).to_owned();
     Ok(program::output(&mut ss, distro::Package::Iproute).await?.lines().map(cookie).collect())
 }

@@ -1,7 +1,7 @@
 //! The main loop: once a second, ping the watchdog device unless a guest has overrun its lease.
 
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,10 +44,7 @@ impl LeaseMonitor {
     /// Runs until `stop`, and then until every guest with a lease has quiesced or exited. The device is armed only when
     /// hostd first connects or a guest has a lease, so a machine that is not a host is never reset.
     pub async fn run(&self, stop: CancellationToken) -> io::Result<()> {
-        self.run_with(stop, Path::new(SYSRQ_TRIGGER)).await
-    }
-
-    async fn run_with(&self, stop: CancellationToken, sysrq_trigger: &Path) -> io::Result<()> {
+        let root = if cfg!(test) { self.run_dir.as_path() } else { self.system_root() };
         let guests = Arc::new(Guests::of(&self.run_dir));
         let (status_tx, arm_status) =
             watch::channel(WatchdogStatus::Unarmed { why: "hostd has not connected yet".to_owned() });
@@ -82,7 +79,7 @@ impl LeaseMonitor {
             }
             // On a healthy host, nothing waits between here and the cancellation below.
             if let Some(last_ping) = inherited.take() {
-                inherited_reset = Some(last_ping.schedule_reset(sysrq_trigger.to_owned()));
+                inherited_reset = Some(last_ping.schedule_reset(root.join(SYSRQ_TRIGGER)));
             }
             terms.read_request();
             guests.discover();
@@ -97,7 +94,7 @@ impl LeaseMonitor {
                 ping_file.store(device.as_ref().map(|device| last_ping(device, &guests)));
             }
             if device.is_some() || inherited_reset.is_some() {
-                let san = san.get_or_insert_with(|| SanMonitor::start(&self.run_dir, guests.clone()));
+                let san = san.get_or_insert_with(|| SanMonitor::start(root, &self.run_dir, guests.clone()));
                 let mut tainted = None;
                 if !suspension.is_active() {
                     tainted = nfs.abort_for(guests.overdue_guest_name()).await;
@@ -124,6 +121,13 @@ impl LeaseMonitor {
                 return Ok(());
             }
         }
+    }
+
+    /// The directory that contains `proc` and `sys`. A process with a mock device must never reset the machine that it
+    /// runs on, or abort its requests.
+    fn system_root(&self) -> &Path {
+        let is_device = |path: &PathBuf| path.metadata().is_ok_and(|it| it.file_type().is_char_device());
+        if self.device.as_ref().is_none_or(is_device) { Path::new("/") } else { &self.run_dir }
     }
 
     fn arm(&self, status_tx: &watch::Sender<WatchdogStatus>) -> Option<Device> {
@@ -269,16 +273,29 @@ mod tests {
     /// Runs a process whose predecessor's last ping has run out, and returns what it first writes to the device or to
     /// the SysRq trigger. A regular file is not a device, so it is disarmed with "V" as soon as it has been opened.
     async fn restart(run_dir: &Path) -> [String; 2] {
-        let (device, trigger) = (run_dir.join("device"), run_dir.join("trigger"));
+        let (device, trigger) = (run_dir.join("device"), run_dir.join(SYSRQ_TRIGGER));
+        assert!(trigger.starts_with(run_dir));
+        std::fs::create_dir(run_dir.join("proc")).unwrap();
         std::fs::write(&device, "").unwrap();
         Suspension::new(run_dir).announce_support().unwrap();
         LastPing::file(run_dir).store(Some(LastPing { reset_ns: 0, earliest_deadline_ns: 0 }));
         let written = || [&device, &trigger].map(|path| std::fs::read_to_string(path).unwrap_or_default());
         let monitor = LeaseMonitor { run_dir: run_dir.to_owned(), device: Some(device.clone()) };
         tokio::select! {
-            result = monitor.run_with(CancellationToken::new(), &trigger) => panic!("{result:?}"),
+            result = monitor.run(CancellationToken::new()) => panic!("{result:?}"),
             () = until("a file is written", || written() != ["", ""]) => written(),
         }
+    }
+
+    #[test]
+    fn a_mock_device_confines_the_process_to_its_run_directory() {
+        let run_dir = tempfile::tempdir().unwrap();
+        std::fs::write(run_dir.path().join("file"), "").unwrap();
+        let root = |device| LeaseMonitor { run_dir: run_dir.path().to_owned(), device }.system_root().to_owned();
+        for mock in ["file", "missing"] {
+            assert_eq!(root(Some(run_dir.path().join(mock))), run_dir.path());
+        }
+        assert_eq!([root(None), root(Some("/dev/null".into()))], [Path::new("/"); 2]);
     }
 
     #[tokio::test]

@@ -38,8 +38,8 @@ pub(crate) struct SanMonitor {
 }
 
 impl SanMonitor {
-    pub(crate) fn start(run_dir: &Path, guests: Arc<Guests>) -> SanMonitor {
-        let (mut aborter, suspension) = (SanAborter::new("/".into(), run_dir), Suspension::new(run_dir));
+    pub(crate) fn start(root: &Path, run_dir: &Path, guests: Arc<Guests>) -> SanMonitor {
+        let (mut aborter, suspension) = (SanAborter::new(root.to_owned(), run_dir), Suspension::new(run_dir));
         let exposure = aborter.exposure.subscribe();
         let task = tokio::spawn(async move {
             loop {
@@ -66,13 +66,14 @@ struct SanAborter {
 }
 
 impl SanAborter {
-    /// `root` contains `sys` and `proc`.
+    /// `root` contains `sys` and `proc`. A mock has its own `dmsetup`, because the real one would change real maps.
     fn new(root: PathBuf, run_dir: &Path) -> SanAborter {
         let file = StateFile::new(run_dir, "iscsi-sessions.json");
         let (guest, sessions) = file.load().unwrap_or_default();
         let planner = Planner::new(sessions);
         let exposure = watch::Sender::new((guest, planner.safe_until_ns()));
-        SanAborter { scanner: Scanner::new(root, run_dir), dmsetup: "dmsetup".into(), planner, file, exposure }
+        let dmsetup = if root == Path::new("/") { "dmsetup".into() } else { root.join("dmsetup") };
+        SanAborter { scanner: Scanner::new(root, run_dir), dmsetup, planner, file, exposure }
     }
 
     async fn step(&mut self, expiring: Option<ExpiringGuests>, now_ns: u64) {

@@ -66,7 +66,7 @@ impl Host {
     }
 
     fn aborter(root: &Path) -> SanAborter {
-        SanAborter { dmsetup: root.join("dmsetup"), ..SanAborter::new(root.to_owned(), root) }
+        SanAborter::new(root.to_owned(), root)
     }
 
     fn path(&self, path: &str) -> PathBuf {
