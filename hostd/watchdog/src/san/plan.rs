@@ -120,7 +120,8 @@ impl Planner {
         self.safe_until_ns = if self.sessions.values().all(|tracked| tracked.is_drained) {
             u64::MAX
         } else if stale.is_empty() {
-            overdue_ns.unwrap_or(0).max(now_ns + SCAN_VALIDITY_NS)
+            // A session may fail just after this scan and let an overdue guest quiesce. Pings then wait for the next scan.
+            overdue_ns.unwrap_or(now_ns + SCAN_VALIDITY_NS)
         } else {
             self.safe_until_ns.min(overdue_ns.unwrap_or(u64::MAX))
         };

@@ -223,6 +223,15 @@ async fn a_socket_that_outlives_its_session_resets_the_host_although_the_guest_h
 }
 
 #[tokio::test]
+async fn pings_resume_only_after_a_scan_that_began_when_the_guest_had_quiesced() {
+    let mut host = Host::with_volume();
+    host.guest_is_expiring_at(103).await;
+    assert!(!host.may_ping_at(103), "the session may have failed since, and left a socket");
+    host.guest_is_quiesced_at(103).await;
+    assert!(host.may_ping_at(103));
+}
+
+#[tokio::test]
 async fn a_failed_scan_stops_the_pings_when_the_guest_is_overdue() {
     let mut host = Host::with_volume();
     host.guest_is_expiring_at(90).await;
