@@ -52,7 +52,9 @@ impl LeaseState {
     }
 
     fn update(&mut self, status: &Status, requested_ns: u64) {
-        self.is_quiesced = status.quiesced || status.incoming.is_some();
+        // After a canceled migration, the VMM is no longer incoming while it frees the guest's memory.
+        let has_no_permit = status.starting && status.deadline_ns.is_none();
+        self.is_quiesced = status.quiesced || status.incoming.is_some() || has_no_permit;
         self.deadline_ns = status.deadline_ns.unwrap_or(self.deadline_ns);
         if self.is_quiesced {
             self.deadline_ns = self.deadline_ns.max(requested_ns);
@@ -137,6 +139,9 @@ struct Status {
     /// Set while the VMM is receiving a migration and runs no guest.
     #[serde(default)]
     incoming: Option<serde::de::IgnoredAny>,
+    /// The guest has never run in this process.
+    #[serde(default)]
+    starting: bool,
 }
 
 #[derive(Debug)]

@@ -24,6 +24,18 @@ fn a_quiesced_or_incoming_status_holds_for_one_drain_after_its_request() {
 }
 
 #[test]
+fn the_target_of_a_canceled_migration_is_not_overdue_while_it_responds() {
+    let is_overdue = |status| {
+        let mut known = LeaseState { deadline_ns: 0, is_quiesced: true, pid: None };
+        known.update(&serde_json::from_str(status).unwrap(), 60 * SECOND_NS);
+        known.is_overdue(60 * SECOND_NS, QUIESCE_TIMEOUT_NS)
+    };
+    assert!(!is_overdue(r#"{"quiesced":false,"starting":true,"deadline_ns":null}"#));
+    assert!(is_overdue(r#"{"quiesced":false,"starting":true,"deadline_ns":1}"#), "its disks may be open");
+    assert!(is_overdue(r#"{"quiesced":false,"deadline_ns":null}"#), "its guest has run");
+}
+
+#[test]
 fn an_exiting_vmm_stays_quiesced_only_if_its_last_status_still_holds() {
     let is_overdue = |is_quiesced, exit_s: u64| {
         let mut known = LeaseState { deadline_ns: 60 * SECOND_NS, is_quiesced, pid: None };
