@@ -197,6 +197,7 @@ async fn a_permit_starts_a_guest_and_a_shutdown_releases_it() {
     let agent = &host.hostd.as_ref().unwrap().agent;
     assert_eq!(agent.control_socket(vm), Some(host.run_dir(vm).join("vmm/control.sock")));
     assert_eq!(agent.running().len(), 1);
+    assert!(host.run_dir(vm).join("no-ignored-disk-errors").exists(), "quorate-watchdog reads this");
     host.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
     assert_eq!(host.until_ended(vm, epoch).await.0, ExitReason::GuestPoweredOff);
     let mut guests = agent.watch();

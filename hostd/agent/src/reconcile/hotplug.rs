@@ -15,7 +15,7 @@ use vmm_control::descriptor::send_line;
 use vmm_control::lock::{self, Claim};
 use vmm_control::open::{Access, fill_last_block, open_files};
 use vmm_control::protocol::MAX_LINE_BYTES;
-use vmm_control::{Call, DiskConfig, ErrorCode, Fault, Hello, Message, Request, VmmConfig};
+use vmm_control::{Call, DiskConfig, ErrorCode, Fault, Hello, Message, OnError, Request, VmmConfig};
 
 use super::first_boot;
 use super::guest_files::{self, GuestFilesError};
@@ -71,7 +71,12 @@ pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Res
             filled.map_err(|source| PlugError::Disk { id: disk.id.clone(), source })?;
             // The files are already locked, and an older VMM does not know this field.
             config.shareable = false;
-            ControlConnection::to(launcher, vm, epoch)?.execute(Call::PlugDisk { config: Box::new(config) }, &files)
+            let mut connection = ControlConnection::to(launcher, vm, epoch)?;
+            if config.on_error == OnError::Ignore {
+                let recorded = RunDir::of(&launcher.vms_dir, vm).record_ignored_disk_errors();
+                recorded.map_err(|error| PlugError::Disk { id: disk.id.clone(), source: io::Error::other(error) })?;
+            }
+            connection.execute(Call::PlugDisk { config: Box::new(config) }, &files)
         }
         Device::Nic(nic) => {
             let connection = ControlConnection::to(launcher, vm, epoch)?;

@@ -1,6 +1,6 @@
-//! The run directory of one VM on this host, `<run_dir>/vm/<vm>`. It holds `lock`, `config.json`, `vmm.log`, and
-//! `migration` while a guest is incoming. The subdirectory `vmm` belongs to the VMM's user and holds `control.sock`,
-//! `console.log` and `exit.json`. Root never opens a file there for writing.
+//! The run directory of one VM on this host, `<run_dir>/vm/<vm>`. It holds `lock`, `config.json`, `vmm.log`,
+//! `no-ignored-disk-errors`, and `migration` while a guest is incoming. The subdirectory `vmm` belongs to the VMM's user
+//! and holds `control.sock`, `console.log` and `exit.json`. Root never opens a file there for writing.
 //!
 //! The lock file is authoritative for whether the VMM is alive. Its `flock` is taken before the VMM starts and held
 //! until it exits, through an inherited descriptor. The file is therefore never removed while a process may hold it.
@@ -14,7 +14,7 @@ use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use rustix::fs::{FlockOperation, flock};
 use statemachine::ids::{MigrationId, VmId};
 use thiserror::Error;
-use vmm_control::{ExitReport, VmmConfig};
+use vmm_control::{ExitReport, OnError, VmmConfig};
 
 use super::directories;
 use super::user::GuestUser;
@@ -141,6 +141,17 @@ impl RunDir {
         self.path.join("migration")
     }
 
+    /// Exists while the VMM is known to have no disk with `on-error=ignore`. Without it, quorate-watchdog aborts no
+    /// iSCSI or Fibre Channel request, because such a disk would acknowledge the failed writes.
+    fn no_ignored_errors_file(&self) -> PathBuf {
+        self.path.join("no-ignored-disk-errors")
+    }
+
+    /// Must succeed before the VMM gets a disk with `on-error=ignore`.
+    pub(crate) fn record_ignored_disk_errors(&self) -> Result<(), RunDirError> {
+        remove(&self.no_ignored_errors_file())
+    }
+
     /// The migration that the last VMM was started to receive, unless its guest is recorded as running.
     pub fn incoming(&self) -> Option<MigrationId> {
         fs::read_to_string(self.migration_file()).ok()?.trim().parse().ok()
@@ -163,6 +174,12 @@ impl RunDir {
         if let Some(migration) = incoming {
             let path = self.migration_file();
             write(&path, migration.to_string().as_bytes()).map_err(failed("write", &path))?;
+        }
+        if config.disks.iter().any(|disk| disk.on_error == OnError::Ignore) {
+            self.record_ignored_disk_errors()?;
+        } else {
+            let path = self.no_ignored_errors_file();
+            write(&path, b"").map_err(failed("write", &path))?;
         }
         self.write_config(config)
     }
@@ -202,6 +219,7 @@ impl RunDir {
             remove(&left)?;
         }
         remove(&self.unattend_file())?;
+        remove(&self.no_ignored_errors_file())?;
         match vm_exists {
             true => Ok(()),
             false => fs::remove_dir_all(&self.path).map_err(failed("remove", &self.path)),

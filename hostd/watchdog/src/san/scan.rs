@@ -16,6 +16,9 @@ use crate::sockets::{Connection, closing_connections};
 
 /// The prefix of the device-mapper devices that hostd creates for volumes (`hostd/storage/src/mapper.rs`).
 const VOLUME_PREFIX: &str = "quorate_";
+/// In a VM's run directory, while hostd knows that its VMM has no disk with `on-error=ignore`
+/// (`hostd/agent/src/reconcile/run_dir.rs`).
+const NO_IGNORED_ERRORS: &str = "no-ignored-disk-errors";
 
 #[derive(Clone)]
 pub(super) struct Scanner {
@@ -40,6 +43,7 @@ enum Transport {
 /// The relevant part of a VMM configuration.
 #[derive(Deserialize)]
 struct VmmDisks {
+    #[serde(default)]
     disks: Vec<VmmDisk>,
 }
 
@@ -74,7 +78,7 @@ impl Scanner {
         undrained: &BTreeSet<String>,
     ) -> io::Result<Snapshot> {
         let mut guest_devices: BTreeSet<_> = pids.iter().flat_map(|pid| self.open_devices(*pid)).collect();
-        if !guest_devices.is_empty() && self.any_guest_ignores_errors() {
+        if !guest_devices.is_empty() && self.any_guest_may_ignore_errors() {
             guest_devices.clear();
         }
         let mut snapshot = Snapshot::default();
@@ -127,9 +131,20 @@ impl Scanner {
     }
 
     /// Such a guest would lose the aborted writes unnoticed, whereas a reset leaves its disk consistent.
-    fn any_guest_ignores_errors(&self) -> bool {
-        let configs = entries(&self.vms).filter_map(|vm| read_json::<VmmDisks>(&vm.join("config.json")).ok()?);
-        configs.flat_map(|config| config.disks).any(|disk| disk.on_error.as_deref() == Some("ignore"))
+    ///
+    /// The configuration lacks hot-plugged disks, and no VMM reports its policies, so the marker is required. The
+    /// configuration is checked too, because a downgraded hostd leaves the marker of an earlier VMM in place.
+    fn any_guest_may_ignore_errors(&self) -> bool {
+        let may_ignore = |vm: PathBuf| match read_json::<VmmDisks>(&vm.join("config.json")) {
+            Ok(None) => false,
+            Ok(Some(config)) => {
+                !vm.join(NO_IGNORED_ERRORS).exists()
+                    || config.disks.iter().any(|disk| disk.on_error.as_deref() == Some("ignore"))
+            }
+            Err(error) => error.kind() != io::ErrorKind::NotADirectory,
+        };
+        let Ok(mut vms) = std::fs::read_dir(&self.vms) else { return true };
+        vms.any(|vm| vm.map_or(true, |vm| may_ignore(vm.path())))
     }
 
     fn is_volume(&self, device: &str) -> bool {

@@ -29,6 +29,9 @@ impl Host {
         Suspension::new(root.path()).announce_support().unwrap();
         let host = Host { aborter: Host::aborter(root.path()), root, portal, initiator };
         host.write("proc/self/mountinfo", "22 1 254:1 / / rw - ext4 /dev/vda1 rw");
+        host.write("vm/other/config.json", "{}");
+        host.write("vm/other/no-ignored-disk-errors", "");
+        host.write("vm/stopped/vmm.log", "");
         host.write("proc/net/tcp", "  sl  local_address rem_address   st");
         host.write("dmsetup", "#!/bin/sh\necho \"$*\" >>\"$0.log\"");
         fs::set_permissions(host.path("dmsetup"), fs::Permissions::from_mode(0o755)).unwrap();
@@ -307,4 +310,21 @@ async fn nothing_is_aborted_while_a_guest_ignores_disk_errors() {
     let disk = vmm_control::DiskConfig { on_error: vmm_control::OnError::Ignore, ..Default::default() };
     host.write("vm/other/config.json", &serde_json::json!({"disks": [disk]}).to_string());
     assert_eq!(host.overdue_effects().await, untouched());
+}
+
+#[tokio::test]
+async fn nothing_is_aborted_while_the_error_policies_of_a_guest_are_unknown() {
+    let causes: [fn(&Host); 3] = [
+        // A hot plug of a disk that ignores errors, or a VMM that an older hostd has started.
+        |host| fs::remove_file(host.path("vm/other/no-ignored-disk-errors")).unwrap(),
+        |host| host.write("vm/other/config.json", "{"),
+        |host| fs::remove_dir_all(host.path("vm")).unwrap(),
+    ];
+    for cause in causes {
+        let mut host = Host::with_volume();
+        host.guest_is_expiring_at(90).await;
+        assert_eq!(host.recovery_timeout(), "10");
+        cause(&host);
+        assert_eq!(host.overdue_effects().await, untouched());
+    }
 }
