@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::device::TIMEOUT;
 use crate::files::StateFile;
 use crate::guests::now_ns;
 
@@ -28,6 +29,12 @@ pub(crate) struct LastPing {
 impl LastPing {
     pub(crate) fn file(run_dir: &Path) -> StateFile {
         StateFile::new(run_dir, "last-ping.json")
+    }
+
+    /// Closing the device postpones its reset by at most [`TIMEOUT`]. If the host still runs after that, the device was
+    /// disarmed or pinged by a release that does not maintain the file.
+    pub(crate) fn is_current(&self) -> bool {
+        now_ns().saturating_sub(self.reset_ns) <= TIMEOUT.as_nanos() as u64
     }
 
     /// Resets the host at `reset_ns`, unless the handle is dropped first.

@@ -60,7 +60,7 @@ impl LeaseMonitor {
         let mut nfs = Aborter::new(&self.run_dir);
         let mut terms = TermsSwitch::new(&self.run_dir, &guests);
         let mut ping_file = LastPing::file(&self.run_dir);
-        let mut inherited: Option<LastPing> = ping_file.load();
+        let mut inherited: Option<LastPing> = ping_file.load().filter(LastPing::is_current);
         if let Some(last_ping) = inherited {
             guests.inherit_earliest_deadline(last_ping.earliest_deadline_ns);
             guests.discover();
@@ -115,7 +115,7 @@ impl LeaseMonitor {
                 ticker.reset_after(RECHECK_INTERVAL);
             } else if inherited_reset.take().is_some() {
                 ticker.reset_immediately();
-            } else if stop.is_cancelled() && !guests.any_may_run() {
+            } else if stop.is_cancelled() && !guests.any_may_run() && san.as_ref().is_none_or(SanMonitor::is_idle) {
                 tracing::info!("no guest with a lease is running; disarming the watchdog");
                 ping_file.store(None::<LastPing>);
                 return Ok(());
@@ -273,12 +273,16 @@ mod tests {
     /// Runs a process whose predecessor's last ping has run out, and returns what it first writes to the device or to
     /// the SysRq trigger. A regular file is not a device, so it is disarmed with "V" as soon as it has been opened.
     async fn restart(run_dir: &Path) -> [String; 2] {
+        restart_after(run_dir, LastPing { reset_ns: now_ns(), earliest_deadline_ns: 0 }).await
+    }
+
+    async fn restart_after(run_dir: &Path, last_ping: LastPing) -> [String; 2] {
         let (device, trigger) = (run_dir.join("device"), run_dir.join(SYSRQ_TRIGGER));
         assert!(trigger.starts_with(run_dir));
         std::fs::create_dir(run_dir.join("proc")).unwrap();
         std::fs::write(&device, "").unwrap();
         Suspension::new(run_dir).announce_support().unwrap();
-        LastPing::file(run_dir).store(Some(LastPing { reset_ns: 0, earliest_deadline_ns: 0 }));
+        LastPing::file(run_dir).store(Some(last_ping));
         let written = || [&device, &trigger].map(|path| std::fs::read_to_string(path).unwrap_or_default());
         let monitor = LeaseMonitor { run_dir: run_dir.to_owned(), device: Some(device.clone()) };
         tokio::select! {
@@ -303,6 +307,14 @@ mod tests {
         let run_dir = tempfile::tempdir().unwrap();
         let _listener = hung_guest(run_dir.path(), "db", Some(1));
         assert_eq!(restart(run_dir.path()).await, ["", "b"], "opening the device would ping it");
+    }
+
+    #[tokio::test]
+    async fn the_last_ping_of_a_device_that_was_disarmed_since_is_ignored() {
+        let run_dir = tempfile::tempdir().unwrap();
+        let _listener = hung_guest(run_dir.path(), "db", Some(1));
+        let stale = LastPing { reset_ns: 0, earliest_deadline_ns: 0 };
+        assert_eq!(restart_after(run_dir.path(), stale).await, ["V", ""]);
     }
 
     #[tokio::test]

@@ -87,7 +87,7 @@ fn the_unexpected_return_of_any_long_running_task_ends_hostd() {
     let tasks = "raft-core raft-guard raft-reads raft-pull ca-key leader-metrics certificate-renewal grants-and-fencing \
                  lease power-fencing address-report fence-device-checks watchdog-client watchdog-facts planner membership spm-release \
                  placement placement-retry evacuation balancer event-retention agent liveness-probes vmm-logs serial-logs upgrade storage networks sampler ballooning ksm topology-report cpu-pinning host-devices usb-devices webhooks service-status \
-                 watchdog-suspension failover-terms \
+                 watchdog-suspension failover-terms history-check \
                  audit ldap-recheck capabilities service-report tls-listener unix-listener site-certificate offsite";
     let dir = TestDir::new();
     let mut n1 = first_host(&dir);

@@ -50,6 +50,11 @@ impl SanMonitor {
         SanMonitor { exposure, _task: AbortOnDropHandle::new(task) }
     }
 
+    /// False while a session that is logged in has a shortened timer, or a failed one may have a socket left.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.exposure.borrow().1 == u64::MAX
+    }
+
     /// The guest for which the host must be reset although it may have quiesced.
     pub(crate) fn tainted_guest(&self) -> Option<String> {
         let (guest, safe_until_ns) = &*self.exposure.borrow();
