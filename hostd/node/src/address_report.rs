@@ -17,7 +17,7 @@ use statemachine::{HostId, State};
 use tokio::time::Instant;
 
 use crate::background::{Pass, PassResult, Task};
-use crate::broadcast::{REPORT_INTERVAL, broadcast};
+use crate::broadcast::{REPORT_INTERVAL, broadcast, report_recipients};
 use crate::member::Member;
 use crate::peer::kind;
 
@@ -34,7 +34,7 @@ pub async fn run(member: Arc<Member>) {
 async fn report(member: &Member) -> PassResult {
     let Some(address) = changed_address(member, &member.fold().state, member.own()) else { return Ok(Pass::Done) };
     let is_reporting = |host| member.reported_addresses.get(host, Instant::now()).is_some();
-    broadcast(member, kind::ADDRESS, Bytes::from(address), is_reporting).await
+    broadcast(member, &report_recipients(member, is_reporting), kind::ADDRESS, Bytes::from(address)).await
 }
 
 pub struct AddressHandler(pub Weak<Member>);

@@ -17,18 +17,16 @@ pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(REPORT_LIFETIME
 /// would connect each host to every other.
 const SITE_WIDE_REPORTERS_MAX: usize = 8;
 
-/// Fails only if no other host accepts the report, because some may be down or run an older release. `is_reporting`
-/// selects the hosts from which this one has a current report of the same kind.
-pub(crate) async fn broadcast(
-    member: &Member,
-    kind: PeerKind,
-    body: Bytes,
-    is_reporting: impl Fn(HostId) -> bool,
-) -> PassResult {
+/// `is_reporting` selects the hosts from which this one has a current report of the same kind.
+pub(crate) fn report_recipients(member: &Member, is_reporting: impl Fn(HostId) -> bool) -> Vec<HostId> {
     let hosts: Vec<HostId> = member.fold().state.hosts.iter().map(|(id, _)| *id).collect();
     let raft = member.raft();
-    let recipients = recipients(member.own(), hosts, &[raft.voters, raft.learners].concat(), is_reporting);
-    let calls = recipients.into_iter().map(|host| member.node().peer_call(host, kind, body.clone(), REPORT_INTERVAL));
+    recipients(member.own(), hosts, &[raft.voters, raft.learners].concat(), is_reporting)
+}
+
+/// Fails only if no recipient accepts the report, because some may be down or run an older release.
+pub(crate) async fn broadcast(member: &Member, recipients: &[HostId], kind: PeerKind, body: Bytes) -> PassResult {
+    let calls = recipients.iter().map(|host| member.node().peer_call(*host, kind, body.clone(), REPORT_INTERVAL));
     match join_all(calls).await.into_iter().reduce(Result::or) {
         Some(Err(error)) => Err(format!("no other host accepts the report: {error}")),
         _ => Ok(Pass::Done),

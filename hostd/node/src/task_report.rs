@@ -16,7 +16,7 @@ use statemachine::{HostId, State, codec};
 use tokio::time::Instant;
 
 use crate::background::{Pass, PassResult, Task};
-use crate::broadcast::{REPORT_INTERVAL, broadcast};
+use crate::broadcast::{REPORT_INTERVAL, broadcast, report_recipients};
 use crate::member::Member;
 use crate::peer::kind;
 
@@ -24,20 +24,30 @@ use crate::peer::kind;
 const TASKS_MAX: usize = 10;
 
 pub fn task(member: Arc<Member>) -> Task {
-    Task::new("task-report", REPORT_INTERVAL, (member, false), |(member, had_errors)| {
-        report(member, had_errors).boxed()
+    Task::new("task-report", REPORT_INTERVAL, (member, AlarmedHosts::default()), |(member, alarmed)| {
+        report(member, alarmed).boxed()
     })
     .real_time()
 }
 
-async fn report(member: &Member, had_errors: &mut bool) -> PassResult {
-    let errors = own_errors(member);
-    // One empty report clears the alarms before they expire.
-    if !std::mem::replace(had_errors, !errors.is_empty()) && errors.is_empty() {
-        return Ok(Pass::Done);
+/// The recipients of the last report, if it had errors.
+#[derive(Debug, Default)]
+struct AlarmedHosts(Vec<HostId>);
+
+impl AlarmedHosts {
+    /// `to_alarm` is `None` without errors. One empty report then clears the alarms before they expire. It goes to no
+    /// further host, because after a fault of all hosts each would otherwise connect to every other.
+    fn next_recipients(&mut self, to_alarm: Option<Vec<HostId>>) -> Vec<HostId> {
+        let previous = std::mem::replace(&mut self.0, to_alarm.clone().unwrap_or_default());
+        to_alarm.unwrap_or(previous)
     }
+}
+
+async fn report(member: &Member, alarmed: &mut AlarmedHosts) -> PassResult {
+    let errors = own_errors(member);
     let is_reporting = |host| member.reported_task_errors.get(host, Instant::now()).is_some_and(|it| !it.is_empty());
-    let sent = broadcast(member, kind::FAILING_TASKS, Bytes::from(codec::encode(&errors)), is_reporting).await;
+    let recipients = alarmed.next_recipients((!errors.is_empty()).then(|| report_recipients(member, is_reporting)));
+    let sent = broadcast(member, &recipients, kind::FAILING_TASKS, Bytes::from(codec::encode(&errors))).await;
     // As a failure, an undelivered report would itself be reported, and so outlast its cause.
     Ok(sent.unwrap_or(Pass::Skipped))
 }
@@ -80,4 +90,20 @@ pub fn alarms(member: &Member, state: &State) -> Vec<Message> {
         }
     }
     alarms
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_empty_report_goes_once_to_the_recipients_of_the_last_errors() {
+        let (all, members) = ((1..100).map(HostId).collect::<Vec<_>>(), vec![HostId(1), HostId(2)]);
+        let mut alarmed = AlarmedHosts::default();
+        assert_eq!(alarmed.next_recipients(None), []);
+        assert_eq!(alarmed.next_recipients(Some(all.clone())), all);
+        assert_eq!(alarmed.next_recipients(Some(members.clone())), members);
+        assert_eq!(alarmed.next_recipients(None), members);
+        assert_eq!(alarmed.next_recipients(None), []);
+    }
 }
