@@ -61,6 +61,11 @@ impl<T: Send + Sync + 'static> PacedSender<T> {
         self.sender.borrow()
     }
 
+    /// Notifies the receivers regardless of the rate.
+    pub(super) fn send_now(&self, value: T) {
+        self.sender.send_replace(value);
+    }
+
     pub(super) fn send(&self, mut value: T) {
         // The value comes first, so that a notification that is already scheduled cannot precede it. The old value is
         // dropped after the channel's lock is released.
@@ -114,5 +119,17 @@ mod tests {
             }
             tokio::time::timeout(Duration::from_secs(60), receiver.changed()).await.unwrap().unwrap();
         }
+    }
+
+    #[tokio::test]
+    async fn an_urgent_change_does_not_wait_for_a_scheduled_notification() {
+        let (sender, mut receiver) = watch::channel(0);
+        let sender = PacedSender::new(sender);
+        sender.pace.lock().unwrap().is_scheduled = true;
+        sender.send(1);
+        assert!(!receiver.has_changed().unwrap());
+        sender.send_now(2);
+        assert!(receiver.has_changed().unwrap());
+        assert_eq!(*receiver.borrow_and_update(), 2);
     }
 }

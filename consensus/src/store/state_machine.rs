@@ -282,7 +282,12 @@ impl StateMachine {
 
     fn publish_fold(&self) {
         if self.fold.borrow().head != self.applied.fold.head {
-            self.fold.send(Arc::new(self.applied.fold.clone()));
+            let fold = Arc::new(self.applied.fold.clone());
+            // The guest of a committed migration is paused until its target has acted on the change.
+            match self.applied.fold.state.migrations.iter().all(|(_, migration)| migration.is_moving()) {
+                true => self.fold.send(fold),
+                false => self.fold.send_now(fold),
+            }
             self.head.send_replace(self.applied.fold.head.seq);
         }
     }
