@@ -161,6 +161,8 @@ struct Session {
     /// The round in progress and the heartbeats that it serves.
     round: Option<(Round, BTreeMap<HostId, PendingHeartbeat>)>,
     last_round: Option<MonotonicTime>,
+    /// The next round does not wait for the interval.
+    is_hurried: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -211,6 +213,7 @@ impl LeaseManager {
             waiting: BTreeMap::new(),
             round: None,
             last_round: None,
+            is_hurried: false,
         });
         left
     }
@@ -258,7 +261,7 @@ impl LeaseManager {
         for (host, epoch) in switchovers(fold).filter(|(host, _)| session.waiting.contains_key(host)) {
             let known = session.hosts.entry(host).or_default();
             if known.hurried < Some(epoch) {
-                (known.hurried, session.last_round) = (Some(epoch), None);
+                (known.hurried, session.is_hurried) = (Some(epoch), true);
             }
         }
     }
@@ -269,7 +272,8 @@ impl LeaseManager {
         if session.waiting.is_empty() || session.round.is_some() {
             return None;
         }
-        Some(session.last_round.map_or(MonotonicTime::ZERO, |last| last + self.timers.round_every))
+        let last = session.last_round.filter(|_| !session.is_hurried);
+        Some(last.map_or(MonotonicTime::ZERO, |last| last + self.timers.round_every))
     }
 
     /// Starts a round for all waiting heartbeats, if one is due. The caller starts the ReadIndex *after* this call.
@@ -281,7 +285,7 @@ impl LeaseManager {
         self.rounds += 1;
         let round = Round(self.rounds);
         session.round = Some((round, std::mem::take(&mut session.waiting)));
-        session.last_round = Some(now);
+        (session.last_round, session.is_hurried) = (Some(now), false);
         Some((round, session.number))
     }
 

@@ -1,8 +1,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use statemachine::command::Actor;
 use statemachine::ids::{BootId, Epoch};
-use statemachine::state::ReleaseClass;
+use statemachine::state::{GuestStatus, ReleaseClass};
 
 use super::super::wire::Nonce;
 use super::*;
@@ -414,6 +415,32 @@ fn a_leader_clock_that_is_ahead_is_found_after_five_seconds_despite_short_delays
     });
     assert_eq!(errors, [None, None, None, None, None, Some(3_000)]);
     assert_eq!(scenario.second([0; 3]), None, "the clock was corrected");
+}
+
+#[test]
+fn a_switchover_during_a_round_keeps_the_evidence_of_a_clock_error() {
+    let mut scenario = ClockScenario::new();
+    let [target, source, _] = scenario.site.hosts[..] else { panic!("three hosts") };
+    for _ in 0..5 {
+        assert_eq!(scenario.second(OLD_HEARTBEATS), None);
+    }
+    let ClockScenario { site, manager, now } = &mut scenario;
+    let vm = site.define("db", spec(ReleaseClass::Operator));
+    site.start(vm, source);
+    site.status(vm, source, GuestStatus::Up);
+    let migration = site.root(Command::VmMigrate { vm, host: Some(target) }).seq.into();
+    let report = site.report_id(target, boot(1));
+    site.must(Actor::Host(target), Command::ReportMigrationLoaded { report, vm, migration });
+
+    *now += Duration::from_millis(300);
+    let fold = site.now();
+    manager.heartbeat(beat(target, boot(1)), *now, 0);
+    let (round, _) = manager.begin_round(*now).expect("a round is due");
+    manager.heartbeat(beat(target, boot(1)), *now, 0);
+    manager.hurry(&fold);
+    manager.end_round(round, Some(fold.head.seq), &fold, *now);
+    assert_eq!(manager.next_round_at(), Some(MonotonicTime::ZERO));
+    assert_eq!(scenario.second(OLD_HEARTBEATS), Some(3_000));
 }
 
 #[test]
