@@ -2,13 +2,14 @@
 //! monotonic clock, and `decide` validates each again.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use crate::command::{Command, InboundCommand};
 use crate::evacuation::{self, EvacuationAction};
 use crate::fencing;
-use crate::ids::{HostId, Seq, VmId};
+use crate::ids::{AffinityGroupId, HostId, Seq, VmId};
 use crate::scheduler;
-use crate::state::{AdministrativeState, Desired, Liveness, PowerOrder, PowerOutcome, RestartBackoff, State};
+use crate::state::{AdministrativeState, Affinity, Desired, Liveness, PowerOrder, PowerOutcome, RestartBackoff, State};
 use crate::storage::background_tasks;
 use crate::{upgrade, view};
 
@@ -60,8 +61,16 @@ pub fn placements(state: &State) -> impl Iterator<Item = Command> {
         .filter(|(id, vm)| vm.waits() && !state.waits_for_storage(**id, vm))
         .map(|(id, _)| *id)
         .collect();
-    waiting.sort_by_key(|vm| Reverse(state.priority(*vm)));
+    let groups = if waiting.len() > 1 { hard_affinity_groups(state) } else { BTreeMap::new() };
+    // The first VM of a group binds the others to its host, which unrelated VMs must not fill in between.
+    waiting.sort_by_key(|vm| (Reverse(state.priority(*vm)), Reverse(groups.get(vm).copied())));
     waiting.into_iter().map(|vm| Command::VmPlace { vm })
+}
+
+/// One group for each VM that must share a host with others.
+fn hard_affinity_groups(state: &State) -> BTreeMap<VmId, AffinityGroupId> {
+    let groups = state.affinity_groups.iter().filter(|(_, group)| group.among_vms == Affinity::Together);
+    groups.flat_map(|(id, group)| group.vms.iter().map(|vm| (*vm, *id))).collect()
 }
 
 /// The delay before the first attempt of a command: the restart backoff of a guest, or the retry delay of a fence

@@ -2,8 +2,8 @@
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use statemachine::command::{Actor, VmChange, VmSchedulingChange, VmSubject};
-use statemachine::state::{FenceDevice, GuestStatus, PowerAction, ReleaseClass, RunStrategy, VmSpec};
+use statemachine::command::{Actor, AffinityGroupChange, VmChange, VmSchedulingChange, VmSubject};
+use statemachine::state::{Affinity, FenceDevice, GuestStatus, PowerAction, ReleaseClass, RunStrategy, VmSpec};
 
 use super::*;
 use crate::grants::lease_manager::Timers;
@@ -87,6 +87,20 @@ async fn a_batch_places_each_vm_where_single_placements_would() {
         }
     }
     assert!(placed > 100 && unplaced > 100, "{placed} placed, {unplaced} not");
+}
+
+#[tokio::test(start_paused = true)]
+async fn unrelated_vms_do_not_fill_the_host_of_a_hard_affinity_group() {
+    let (site, cluster) = site(2);
+    // Each host has room for four.
+    let memory_mib = site.now().state.hosts.values().next().unwrap().facts.capacity.memory_mib * 2 / 9;
+    let vms: Vec<_> = (0..8).map(|_| waiting_vm(&site, memory_mib, 50)).collect();
+    let order: Vec<_> = hosts_of_vms(&site).into_keys().collect();
+    let add_vms = vec![order[0], order[5], order[6], order[7]];
+    let change = AffinityGroupChange { among_vms: Some(Affinity::Together), add_vms, ..AffinityGroupChange::default() };
+    site.root(Command::AffinityGroupCreate { name: "shop".to_owned(), cluster: None, change });
+    proposer(&cluster).propose_batch(placements(&site)).await;
+    assert_eq!(hosts_of_vms(&site).values().flatten().count(), vms.len());
 }
 
 #[tokio::test(start_paused = true)]
