@@ -223,7 +223,8 @@ fn general_outlook(state: &State, id: HostId) -> String {
             (None, Some(why)) => reasons::failover_manual(&why),
         };
         let unverified = unverified.or_else(|| Some(reasons::devices_not_verified(&unverified_devices(state, id)?)));
-        let problems = unverified.into_iter().chain(failing_devices(state, id)).chain(profile::obstacle(state, id));
+        let problems =
+            unverified.into_iter().chain(failing_devices(state, id)).chain(profile::missing_confirmation(state, id));
         return outlook + &problems.map(|why| format!("; {why}")).collect::<String>();
     }
     if is_in_trial(state, id) {

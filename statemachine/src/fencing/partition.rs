@@ -27,7 +27,11 @@ fn partition_among(state: &State, failed: HostId, is_counted: impl Fn(&Host) -> 
         }
     }
     let all = lost + responding;
-    (lost > 1 && lost >= responding).then(|| reasons::partition_suspected(&lost, &all))
+    let has_failed = state.hosts.get(&failed)?.liveness == Liveness::Unreachable;
+    (lost > 1 && lost >= responding).then(|| match has_failed {
+        true => reasons::partition_suspected(&lost, &all),
+        false => reasons::partition_predicted(&lost, &all),
+    })
 }
 
 fn is_off_on_purpose(state: &State, id: HostId, host: &Host) -> bool {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use super::{hardware_obstacle, working_devices};
 use crate::ids::HostId;
 use crate::reasons;
 use crate::state::{FailoverConfirmation, FailoverProfile, FailoverSetting, FailoverTerms, State};
@@ -44,6 +45,12 @@ pub fn power_wait(state: &State, host: HostId) -> Duration {
 
 /// Why the site's profile is not in effect on this host.
 pub fn obstacle(state: &State, id: HostId) -> Option<String> {
+    let host = state.hosts.get(&id).filter(|host| setting(state).is_some() && !host.is_witness())?;
+    let cannot_be_fenced = || hardware_obstacle(host).filter(|_| working_devices(state, id).is_empty());
+    missing_confirmation(state, id).or_else(cannot_be_fenced)
+}
+
+pub(super) fn missing_confirmation(state: &State, id: HostId) -> Option<String> {
     let profile = setting(state)?.profile.as_str();
     let host = state.hosts.get(&id).filter(|host| !host.is_witness())?;
     match state.failover_confirmations.get(&id) {

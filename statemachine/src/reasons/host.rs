@@ -120,6 +120,9 @@ reasons! {
     NO_WATCHDOG = "it has no watchdog to reset it";
     ONE_GUEST = "1 guest";
     ONLY_WITNESS_REMAINS = "only a witness would remain, which cannot run the site; join another host first";
+    partition_predicted(lost: Word, all: Word) =
+        "{lost} of {all} hosts would then be unreachable, which suggests a network failure (hosts in maintenance do not \
+         count)";
     partition_suspected(lost: Word, all: Word) =
         "{lost} of {all} hosts are unreachable, which suggests a network failure";
     power_off_host_has_guests(guests: Reason, host: Word) =

@@ -52,6 +52,20 @@ fn the_wait_and_the_outlook_follow_what_the_host_has_confirmed() {
 }
 
 #[test]
+fn the_profile_is_not_in_effect_on_a_host_that_nothing_can_fence() {
+    let mut cluster = site(3);
+    let home = cluster.host(2);
+    change(&mut cluster, home, |facts| facts.watchdog_timeout_ms = None);
+    assert_eq!(profile::obstacle(&cluster.fold.state, home), None, "no profile is set");
+    let setting = set(&mut cluster, FailoverProfile::Fast);
+    confirm(&mut cluster, home, setting, None).expect("current");
+    let obstacle = profile::obstacle(&cluster.fold.state, home).expect("an obstacle");
+    assert!(obstacle.contains("no watchdog"), "{obstacle}");
+    has_device(&mut cluster, home);
+    assert_eq!(profile::obstacle(&cluster.fold.state, home), None);
+}
+
+#[test]
 fn a_change_ends_the_confirmations_and_rejects_delayed_ones() {
     let mut cluster = site(3);
     let home = cluster.host(2);

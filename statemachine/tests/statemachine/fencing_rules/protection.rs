@@ -107,7 +107,7 @@ fn no_failover_is_promised_for_a_loss_that_would_silence_half_of_the_hosts() {
     mark_unreachable(&mut cluster, other);
     assert!(matches!(gaps_of_db(&cluster, &[])[..], [ProtectionGap::NoFencing { .. }]));
     let outlook = Protection::new(&cluster.fold.state, &[]).outlook(home);
-    assert!(outlook.contains("2 of 4 hosts are unreachable"), "{outlook}");
+    assert!(outlook.contains("2 of 4 hosts would then be unreachable"), "{outlook}");
 }
 
 #[test]
