@@ -105,8 +105,13 @@ impl IncomingMigrations {
         let guest = self.expect(migration, of);
         tokio::spawn(async move {
             let arrived = cancel.run_until_cancelled(receive(upgrade, guest, &socket));
-            if let Some(Err(error)) = arrived.await {
-                tracing::warn!(%vm, %migration, "incoming migration stream failed: {error}");
+            match arrived.await {
+                // A VMM that has the whole guest may close before the last end marker arrives. It reports a failure itself.
+                Some(Err(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+                    tracing::info!(%vm, %migration, "incoming migration stream ended: {error}");
+                }
+                Some(Err(error)) => tracing::warn!(%vm, %migration, "incoming migration stream failed: {error}"),
+                _ => {}
             }
         });
     }
@@ -171,7 +176,7 @@ where
     tokio::select! {
         biased;
         gathered = gather(channels, &mut out) => gathered?,
-        _ = &mut drained => return Err(io::Error::other("the VMM closed the stream")),
+        _ = &mut drained => return Err(io::Error::new(io::ErrorKind::BrokenPipe, "the VMM closed the stream")),
     }
     out.shutdown().await?;
     drained.await.map(|_| ())
