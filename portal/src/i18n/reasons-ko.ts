@@ -825,7 +825,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "no-watchdog": "호스트를 재시작할 워치독이 없습니다",
   "one-guest": "게스트 1개",
   "only-witness-remains": "감시 호스트만으로는 사이트를 운영할 수 없습니다. 먼저 다른 호스트를 추가하십시오",
-  "partition-predicted": "그 경우 호스트 {all}대 중 {lost}대에 연결할 수 없게 되어 네트워크 장애가 의심됩니다(유지 보수 중인 호스트는 제외)",
+  "partition-predicted":
+    "그 경우 호스트 {all}대 중 {lost}대에 연결할 수 없게 되어 네트워크 장애가 의심됩니다(유지 보수 중인 호스트는 제외)",
   "partition-suspected": "호스트 {all}대 중 {lost}대에 연결할 수 없어 네트워크 장애가 의심됩니다",
   "power-off-host-has-guests": "호스트가 응답 중이며 {guests}가 있습니다. 먼저 대피시키려면: `quorate host maintenance {host}`",
   "power-release-needs-device": "`power` 해제 방식에는 펜스 장치가 필요합니다",
