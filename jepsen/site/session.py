@@ -104,7 +104,8 @@ class Session:
                 # An interrupted upload waits for its client for days.
                 if job["kind"] == "upload" and job["status"] == "waiting":
                     self.client.run("root", ["job", "cancel", str(job["id"])])
-        raise Finding("job/stuck", "; ".join(activity))
+        alarms = [it["message"]["text"] for it in self.client.get("health")["alarms"]]
+        raise Finding("job/stuck", f"{'; '.join(activity)}; alarms: {alarms}")
 
     def submit(self, actor: str, words: list[str]) -> Outcome:
         """Runs a command without waiting for its effect."""

@@ -11,6 +11,7 @@ LISTS = (
     *("templates", "pools", "affinity-groups", "backup-schedules", "quotas", "jobs", "backup-tasks"),
 )
 STEADY_STATUSES = ("Down", "Up", "Paused", "Suspended")
+START_ALARMS = ("no host can run VM {}:", "VM {} cannot start yet:")
 
 
 def owner(name: str) -> str:
@@ -28,9 +29,10 @@ class View:
         self.snapshots: dict[str, list[Json]] = {
             vm["id"]: client.get(f"vms/{vm['id']}/snapshots")["item"]["snapshots"] for vm in self["vms"]
         }
-        # Only the leader has the alarm for a VM that fits on no host.
-        hosts = [it["name"] for it in self["hosts"]] if any(map(waits_for_host, self["vms"])) else []
-        self.statuses = json.dumps([client.get("status", f"root@{it}") for it in hosts])
+        waiting = [it["id"] for it in self["vms"] if waits_for_host(it)]
+        self.status = json.dumps(client.get("status")) if waiting else ""
+        # The alarms are limited in number, and only the leader's include failed preflight checks.
+        self.unplaceable = {it for it in waiting if client.get(f"vms/{it}/why")["item"]["waiting"]}
         if current_seq(client) != self.seq:
             raise Unavailable("the state changes continuously")
 
@@ -58,11 +60,14 @@ class View:
                 yield json.dumps(it)
         for vm in self["vms"]:
             is_stopping = vm["status"] in ("Up", "Paused") and vm["desired"] == "power_off"
-            # A guest that exits at each start is restarted without end, with a growing delay.
-            has_cause = vm.get("setback") or f"no host can run VM {vm['name']}:" in self.statuses
-            is_steady = vm["status"] in STEADY_STATUSES or (waits_for_host(vm) and has_cause)
+            is_steady = vm["status"] in STEADY_STATUSES or (waits_for_host(vm) and self.explains_wait(vm))
             if not is_steady or vm["migration"] or is_stopping:
-                yield f"VM {vm['name']} is {vm['status']}"
+                yield f"VM {vm['name']} is {vm['status']} on {vm['host_name']}, with the last exit {vm['last_exit']}"
+
+    def explains_wait(self, vm: Json) -> bool:
+        has_alarm = any(it.format(vm["name"]) in self.status for it in START_ALARMS)
+        # A guest that exits at each start is restarted without end, with a growing delay.
+        return bool(vm.get("setback")) or has_alarm or vm["id"] in self.unplaceable
 
 
 def waits_for_host(vm: Json) -> bool:

@@ -4,13 +4,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::command::{Command, InboundCommand};
+use crate::command::{Command, InboundCommand, StorageCommand};
 use crate::evacuation::{self, EvacuationAction};
 use crate::fencing;
 use crate::ids::{AffinityGroupId, HostId, Seq, VmId};
 use crate::scheduler;
-use crate::state::{AdministrativeState, Affinity, Desired, Liveness, PowerOrder, PowerOutcome, RestartBackoff, State};
-use crate::storage::background_tasks;
+use crate::state::{
+    AdministrativeState, Affinity, Desired, Liveness, PowerOrder, PowerOutcome, RestartBackoff, State, Vm,
+};
+use crate::storage::{background_tasks, disks_of};
 use crate::{upgrade, view};
 
 /// Commands that are due when `leader` leads.
@@ -65,6 +67,17 @@ pub fn placements(state: &State) -> impl Iterator<Item = Command> {
     // The first VM of a group binds the others to its host, which unrelated VMs must not fill in between.
     waiting.sort_by_key(|vm| (Reverse(state.priority(*vm)), Reverse(groups.get(vm).copied())));
     waiting.into_iter().map(|vm| Command::VmPlace { vm })
+}
+
+/// The commands that must be accepted before a waiting VM starts. A dry run of them finds out why it does not.
+pub fn start_commands(state: &State, id: VmId, vm: &Vm) -> Vec<Command> {
+    let mut commands = vec![Command::VmPlace { vm: id }];
+    if state.job_of_vm(id, vm).is_none() {
+        commands.extend(state.needs_stateless_reset(id).then(|| StorageCommand::PoolRefresh { vm: id }.into()));
+        let unsettled = disks_of(&vm.spec).filter(|disk| state.has_unsettled_header(*disk));
+        commands.extend(unsettled.map(|disk| Command::from(StorageCommand::DiskMerge { disk })));
+    }
+    commands
 }
 
 /// One group for each VM that must share a host with others.

@@ -7,22 +7,18 @@ use consensus::node::NodeMetrics;
 use hostd_api::health::ActiveAlarm;
 use hostd_api::rows::Message;
 use hostd_node::{address_report, task_report};
-use statemachine::command::{Actor, PlacementCommand, Request, StorageCommand};
-use statemachine::fold::Decision;
 use statemachine::reasons;
 use statemachine::references::{self, DanglingReference};
-use statemachine::{Fold, HostId, fencing, planner, scheduler};
+use statemachine::{Fold, HostId, fencing, scheduler};
 
 use crate::alarm_times::AlarmTimes;
 use crate::host::Host;
 use crate::member::Member;
-use crate::{backup_report, capability_report, memory_report, network_alarms, protection};
+use crate::{backup_report, capability_report, memory_report, network_alarms, protection, stalls};
 
 /// Consecutive guest exits, or failed webhook deliveries, that raise an alarm.
 const FAILURES_BEFORE_ALARM: u32 = 3;
 const GUESTS_SHOWN: usize = 10;
-/// Bounds the work of one check during a mass failover.
-const PLACEMENT_DRY_RUNS_MAX: usize = 32;
 /// Free space for logs and snapshots raises an alarm when it is below both this and a tenth of the disk.
 const LOW_SPACE_MIB: u64 = 2048;
 /// The status report to systemd checks the alarms at this interval, so their times do not depend on a client.
@@ -94,16 +90,13 @@ fn check(host: &Host) -> Vec<Message> {
     alarms.extend(network_alarms::of_inbound(&fold.state));
     alarms.extend(memory_report::alarms(&fold.state, own, &host.memory.borrow()));
     alarms.extend(references::dangling(&fold.state).take(GUESTS_SHOWN).map(dangling_reference));
-    alarms.extend(stalled_pools(member, &fold).take(GUESTS_SHOWN));
+    alarms.extend(stalls::stalled_pools(&fold, own, member.now_ms()).take(GUESTS_SHOWN));
     alarms.extend(crash_loops(&fold));
     alarms.extend(stuck_webhooks(host, &fold));
     alarms.extend(host.failed_history_checks.borrow().alarm(&fold.state, own));
     alarms.extend(reservations(&fold));
-    let waiting = waiting_vms(&fold, own, member.now_ms(), host.duties.waiting(&fold));
-    alarms.extend(waiting.into_iter().map(|(vm, why)| {
-        let text = format!("{why}; it starts automatically when a host can run it");
-        Message::new("vm-waits", [("vm", vm), ("why", why)], text)
-    }));
+    let waiting = stalls::waiting_vms(&fold, own, member.now_ms(), host.duties.waiting(&fold));
+    alarms.extend(waiting.into_iter().take(GUESTS_SHOWN));
     if let Some(why) = host.able.host_preflight_failure().filter(|_| !is_witness) {
         let text = format!("this host cannot run guests: {why}");
         alarms.push(Message::new("host-runs-no-guest", [("why", why)], text));
@@ -129,34 +122,6 @@ fn check(host: &Host) -> Vec<Message> {
 pub(crate) fn dangling_reference(DanglingReference { referrer, why, .. }: DanglingReference) -> Message {
     let text = format!("{referrer}: {why}");
     Message::new("dangling-reference", [("object", referrer), ("why", why)], text)
-}
-
-/// The names of VMs that no host can run, and why. `rejected` has the leader's attempts, which include preflight checks;
-/// the other hosts have none, and use dry runs.
-fn waiting_vms(fold: &Fold, origin: HostId, now_ms: u64, rejected: Vec<(String, String)>) -> Vec<(String, String)> {
-    if !rejected.is_empty() {
-        return rejected.into_iter().take(GUESTS_SHOWN).collect();
-    }
-    let dry_runs = planner::placements(&fold.state).take(PLACEMENT_DRY_RUNS_MAX).filter_map(|command| {
-        let name = fold.state.vms.get(&PlacementCommand::of(&command)?.vm())?.name.clone();
-        let request = Request { actor: Actor::Duty(origin), origin, idempotency: None, command };
-        let Decision::Rejected(why) = fold.decide(&request, now_ms) else { return None };
-        Some((name, why.to_string()))
-    });
-    dry_runs.take(GUESTS_SHOWN).collect()
-}
-
-/// A dry run finds the cause on any host, whereas only the leader sees its own attempts.
-fn stalled_pools<'a>(member: &'a Member, fold: &'a Fold) -> impl Iterator<Item = Message> + 'a {
-    let (state, origin) = (&fold.state, member.own());
-    let incomplete = state.pools.iter().filter(|(name, pool)| state.members_of(name).count() < pool.size as usize);
-    incomplete.filter_map(move |(pool, _)| {
-        let command = StorageCommand::PoolFill { name: pool.clone() }.into();
-        let request = Request { actor: Actor::Duty(origin), origin, idempotency: None, command };
-        let Decision::Rejected(why) = fold.decide(&request, member.now_ms()) else { return None };
-        let text = format!("pool {pool} cannot create its missing VMs: {why}");
-        Some(Message::new("pool-stalled", [("pool", pool.clone()), ("why", why.to_string())], text))
-    })
 }
 
 /// Alarms for problems that the consensus core detected with this host or its network.
@@ -300,27 +265,4 @@ fn crash_loops(fold: &Fold) -> Vec<Message> {
         Some(Message::new("vm-ends-again", params, text))
     });
     alarms.take(GUESTS_SHOWN).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use statemachine::command::{Command, VmChange};
-    use statemachine::state::{ReleaseClass, RunStrategy, VmSpec};
-
-    use super::*;
-    use crate::test_site::{Site, spec};
-
-    #[test]
-    fn a_host_that_does_not_lead_reports_the_vms_that_fit_nowhere() {
-        let site = Site::with_hosts(2);
-        for (name, memory_mib) in [("small", 64), ("large", 1 << 17)] {
-            let vm = site.define(name, VmSpec { memory_mib, ..spec(ReleaseClass::Operator) });
-            let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
-            site.root(Command::VmChange { vm, change });
-        }
-        let waiting = waiting_vms(&site.now(), site.hosts[1], 0, Vec::new());
-        let [(name, why)] = &waiting[..] else { panic!("{waiting:?}") };
-        assert_eq!(name, "large");
-        assert!(why.starts_with("no host can run VM large"), "{why}");
-    }
 }

@@ -34,6 +34,7 @@ pub mod scrape;
 pub mod sign_in;
 pub mod site_certificate;
 mod site_import;
+mod stalls;
 pub mod stream;
 mod task_filter;
 pub mod trust;

@@ -141,7 +141,7 @@ impl World {
     pub fn settle(&mut self) -> Checked {
         for _ in 0..ROUNDS_MAX {
             if !self.run_round()? {
-                return Ok(());
+                return crate::checks::check_idle(self);
             }
         }
         let due: Vec<_> = background::due(self).iter().map(|it| kinds::split(&it.command).0).collect();

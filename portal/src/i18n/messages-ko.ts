@@ -39,6 +39,7 @@ export const messagesInKorean: MessageCatalog = {
     `${host} 호스트가 유일한 투표 호스트입니다. 이 호스트가 꺼져 있는 동안 게스트는 다시 시작되지 않고, 모든 호스트에서 리스가 있는 고가용성 게스트가 일시 정지됩니다. 세 번째 호스트나 감시 호스트를 추가하십시오: \`quorate join --witness\``,
   "release-storage-not-implemented": ({ vm }) =>
     `storage 해제 방식은 구현되지 않았습니다. 호스트에 장애가 나면 ${vm} 가상 머신에는 수동 펜싱이 필요합니다. 자동으로 복구하려면 다음을 실행한 뒤 껐다 켜십시오: \`quorate vm set ${vm} --ha true --release lease\``,
+  "vm-start-blocked": ({ vm, why }) => `${vm} 가상 머신을 아직 시작할 수 없습니다${detail(why)}.`,
   "vm-waits": ({ vm, why }) => `${vm} 가상 머신이 호스트를 기다립니다${detail(why)}. 가능해지면 자동으로 시작합니다.`,
   "vm-host-silent": ({ host }) =>
     `${host} 호스트가 응답하지 않습니다. 가상 머신이 해당 호스트에서 아직 실행 중일 수 있습니다: \`quorate host show ${host}\``,

@@ -38,6 +38,7 @@ const CRITICAL = new Set([
   "storage-unreached",
   "storage-volume-missing",
   "vm-ends-again",
+  "vm-start-blocked",
   "vm-waits",
   "vm-waits-for-spm",
   "voter-lost",

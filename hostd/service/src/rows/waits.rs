@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use crate::background::{Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::preflight::{self, UnresponsiveHosts};
+use crate::stalls;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of VMs that get a reason in their row. For the others, it is on the VM's page.
@@ -30,7 +31,7 @@ async fn publish(cluster: &dyn Cluster, notices: &watch::Sender<BTreeMap<VmId, M
 }
 
 async fn find_reasons(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Message> {
-    let state = &fold.state;
+    let (state, now_ms) = (&fold.state, cluster.platform().clock.wall_ms());
     let waiting = state.vms.iter().filter(|(id, vm)| vm.waits() && !state.suspensions.contains(id));
     let (mut found, mut silent) = (BTreeMap::new(), UnresponsiveHosts::new());
     for (id, vm) in waiting.take(VMS_MAX) {
@@ -40,6 +41,8 @@ async fn find_reasons(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Mess
             let (why, message) = (explanation.summary(), explanation.message());
             let text = format!("no host can run it: {message}; it starts automatically when a host can");
             found.insert(*id, Message::new("vm-fits-nowhere", [("vm", vm.name.clone()), ("why", why)], text));
+        } else if let Some(why) = stalls::start_rejection(fold, cluster.host(), now_ms, *id, vm) {
+            found.insert(*id, stalls::start_blocked(&vm.name, &why));
         }
     }
     found

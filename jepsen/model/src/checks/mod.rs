@@ -11,7 +11,9 @@ mod topology;
 
 use std::fmt;
 
-use statemachine::invariants;
+use statemachine::command::Actor;
+use statemachine::fold::Decision;
+use statemachine::{invariants, planner};
 
 use crate::world::World;
 
@@ -51,6 +53,21 @@ impl fmt::Display for Finding {
 }
 
 impl std::error::Error for Finding {}
+
+/// Once nothing is due, a VM that should run and does not has a cause that the alarms can report.
+pub fn check_idle(world: &World) -> Checked {
+    let state = world.state();
+    let is_rejected = |command| {
+        let request = world.request(Actor::Duty(world.leader()), command);
+        matches!(world.fold.decide(&request, world.clock_ms), Decision::Rejected(_))
+    };
+    let waiting = state.vms.iter().filter(|(id, vm)| vm.waits() && state.job_of_vm(**id, vm).is_none());
+    let mut silent = waiting.filter(|(id, vm)| !planner::start_commands(state, **id, vm).into_iter().any(is_rejected));
+    match silent.next() {
+        Some((_, vm)) if !state.is_on_hold() => Check::JobsEnd.fail(format!("VM {} waits without a cause", vm.name)),
+        _ => Ok(()),
+    }
+}
 
 /// What must hold in every state.
 pub fn check_state(world: &World) -> Checked {
