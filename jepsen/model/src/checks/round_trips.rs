@@ -175,6 +175,8 @@ fn snapshot(trip: &mut RoundTrip<'_>) -> Result<(), Abort> {
 
 /// Restores the disks in place, and then the deleted VM.
 fn backup(trip: &mut RoundTrip<'_>) -> Result<(), Abort> {
+    // A restore does not return a disk that is excluded from backups.
+    given(trip.world.state().vms.get(&trip.vm).filter(|vm| vm.spec.disks.iter().all(|disk| !disk.no_backup)))?;
     let (before, count) = (trip.observe(), trip.world.data.backups.len());
     trip.run("Backup.Create", json!({"repository": given(trip.draw.repository())?}))?;
     let backup = given(trip.world.data.backups[count..].iter().find(|it| it.vm == trip.vm))?.clone();
