@@ -9,7 +9,7 @@ use hostd_api::rows::Message;
 use hostd_node::{address_report, task_report};
 use statemachine::reasons;
 use statemachine::references::{self, DanglingReference};
-use statemachine::{Fold, HostId, fencing, scheduler};
+use statemachine::{Fold, fencing, scheduler};
 
 use crate::alarm_times::AlarmTimes;
 use crate::host::Host;
