@@ -194,9 +194,16 @@ pub(crate) struct Session {
 impl Session {
     /// The target's sessions at any portal, including those that an administrator created.
     fn all(system: &System, target: &str) -> Vec<Session> {
+        Session::of_host(system).into_iter().filter(|session| session.target() == target).collect()
+    }
+
+    pub(crate) fn of_host(system: &System) -> Vec<Session> {
         let dirs = entries(&system.path("sys/class/iscsi_session")).into_iter();
-        let dirs = dirs.filter(|dir| attribute(&dir.join("targetname")) == target);
         dirs.map(|dir| Session { system: system.clone(), dir }).collect()
+    }
+
+    pub(crate) fn target(&self) -> String {
+        self.attribute("targetname")
     }
 
     fn id(&self) -> String {

@@ -25,6 +25,7 @@ pub mod backup_worker;
 pub mod checksum;
 pub mod content;
 mod direct;
+pub mod direct_lun;
 pub mod disk_io;
 mod error;
 mod footprint;

@@ -24,9 +24,9 @@ use crate::{PathContext, Result, lvm};
 const MULTIPATH: Program = Program { name: "multipath", package: distro::Package::Multipath };
 const MULTIPATHD: Program = Program { name: "multipathd", package: distro::Package::Multipath };
 /// The kernel scans for LUNs after the login has returned.
-const SCAN_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 15 });
+pub(crate) const SCAN_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 15 });
 const MAP_TIMEOUT: Duration = Duration::from_secs(15);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The WWIDs whose map was waited for. A LUN that multipathd never claims must not delay every probe.
 static AWAITED_MAPS: Mutex<BTreeSet<(System, Option<String>)>> = Mutex::new(BTreeSet::new());
@@ -37,17 +37,17 @@ impl BlockDevice {
         self.attribute("dm/uuid").starts_with("mpath-") && self.bytes() > 0
     }
 
-    fn multipath_map(&self) -> Option<BlockDevice> {
+    pub(crate) fn multipath_map(&self) -> Option<BlockDevice> {
         self.holders().into_iter().chain([self.clone()]).find(BlockDevice::is_multipath_map)
     }
 
     /// A SCSI disk without a connection is `blocked` or `transport-offline`. An NVMe controller is `live`, and virtio has no state.
-    fn is_online(&self) -> bool {
+    pub(crate) fn is_online(&self) -> bool {
         matches!(self.attribute("device/state").as_str(), "running" | "live" | "")
     }
 
     /// The paths of a multipath map, or the device itself.
-    fn paths(&self) -> Vec<BlockDevice> {
+    pub(crate) fn paths(&self) -> Vec<BlockDevice> {
         if self.is_multipath_map() { self.slaves() } else { vec![self.clone()] }
     }
 
@@ -72,22 +72,30 @@ pub(crate) fn prefer_map(system: &System, path: &Path) -> PathBuf {
     map.map_or_else(|| path.to_owned(), |map| map.stable_node(system))
 }
 
+/// Returns a test for the paths to a LUN.
+pub(crate) fn wwid_matcher<'a>(system: &System, wwid: &'a str) -> impl Fn(&BlockDevice) -> bool + use<'a> {
+    // udev and the kernel prefer different designators on some arrays, so the link is a second way to the LUN.
+    let linked = system.device_at(&system.path(&format!("dev/disk/by-id/scsi-{wwid}")));
+    let alias = linked.and_then(|device| device.paths().first()?.wwid());
+    move |disk| disk.wwid().is_some_and(|it| it.eq_ignore_ascii_case(wwid) || Some(it) == alias)
+}
+
+pub(crate) fn paths_with_wwid(system: &System, wwid: &str) -> Vec<BlockDevice> {
+    system.devices().into_iter().filter(wwid_matcher(system, wwid)).collect()
+}
+
 /// Finds a LUN by number or WWID, behind `sessions` or, without any, among all disks of the host. `portals` is the
 /// number of paths that are configured.
 pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: &str) -> Result<PathBuf> {
     let lun = LunName::parse(name);
-    // udev and the kernel prefer different designators on some arrays, so the link is a second way to the LUN.
-    let linked = system.device_at(&system.path(&format!("dev/disk/by-id/scsi-{name}")));
-    let alias = linked.and_then(|device| device.paths().first()?.wwid());
-    let has_wwid =
-        |disk: &BlockDevice| disk.wwid().is_some_and(|it| it.eq_ignore_ascii_case(name) || Some(it) == alias);
+    let has_wwid = wwid_matcher(system, name);
     let disks_of = |session: &Session| -> Vec<BlockDevice> {
         let disks = session.disks().into_iter();
         disks.filter(|(number, disk)| lun == LunName::Number(*number) || has_wwid(disk)).map(|it| it.1).collect()
     };
     let paths = || -> Vec<BlockDevice> {
         match sessions {
-            [] => system.devices().into_iter().filter(has_wwid).collect(),
+            [] => system.devices().into_iter().filter(&has_wwid).collect(),
             _ => sessions.iter().flat_map(disks_of).collect(),
         }
     };
@@ -133,7 +141,7 @@ pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: 
     }
 }
 
-fn not_found(sessions: &[Session], name: &str) -> String {
+pub(crate) fn not_found(sessions: &[Session], name: &str) -> String {
     if sessions.is_empty() {
         return format!(
             "this host has no LUN with the WWID {name}; map it to this host, and compare `ls /dev/disk/by-id`"
@@ -147,7 +155,7 @@ fn not_found(sessions: &[Session], name: &str) -> String {
 }
 
 /// Finds LUNs that were mapped after the host booted.
-fn scan_fibre_channel(system: &System) -> Result {
+pub(crate) fn scan_fibre_channel(system: &System) -> Result {
     entries(&system.path("sys/class/fc_host")).iter().try_for_each(|host| {
         let scan = system.path("sys/class/scsi_host").join(file_name(host)).join("scan");
         fs::write(&scan, "- - -").at("write", &scan)

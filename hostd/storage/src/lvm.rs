@@ -59,14 +59,17 @@ pub fn label(device: &Path) -> Result<Option<Label>> {
     Ok(start.chunks(SECTOR as usize).find(|sector| sector.starts_with(b"LABELONE")).and_then(parse))
 }
 
+fn is_ignored(area_header: &[u8]) -> bool {
+    area_header[60] & 1 == 1
+}
+
 /// Reads the newest metadata text from the ring buffer after the area header. oVirt stores metadata only on its first
 /// device.
 fn text(device: &Path, area: u64) -> Result<Option<String>> {
     let device = DirectFile::open(device, false)?;
     let header = device.read(area, SECTOR as usize)?;
     let [ring, offset, len] = [32, 40, 48].map(|at| number(&header, at).unwrap_or(0));
-    let is_ignored = header[60] & 1 == 1;
-    if &header[4..20] != AREA_MAGIC || is_ignored || !(1..=TEXT_MAX).contains(&len) || offset >= ring {
+    if &header[4..20] != AREA_MAGIC || is_ignored(&header) || !(1..=TEXT_MAX).contains(&len) || offset >= ring {
         return Ok(None);
     }
     let first = len.min(ring - offset);
@@ -89,6 +92,16 @@ pub(crate) fn members(devices: &[PathBuf]) -> Result<(String, Vec<String>)> {
     let (name, section, _) = newest_metadata(devices)?;
     let physical = section.sections.get("physical_volumes").into_iter().flat_map(|all| all.sections.values());
     Ok((name, physical.map(|it| it.list("id").concat().replace('-', "")).collect()))
+}
+
+/// Whether the device is part of an oVirt block domain. Only its first device has the group's tags, and on the others
+/// the metadata area is marked as ignored.
+pub(crate) fn is_in_ovirt_domain(device: &Path, label: &Label) -> Result<bool> {
+    let Some(area) = label.metadata else { return Ok(false) };
+    let header = DirectFile::open(device, false)?.read(area, SECTOR as usize)?;
+    let has_tag = |(_, group): (String, Section)| group.list("tags").iter().any(|tag| tag == "RHAT_storage_domain");
+    Ok(&header[4..20] == AREA_MAGIC && is_ignored(&header)
+        || text(device, area)?.and_then(|text| parse(&text)).is_some_and(has_tag))
 }
 
 /// Reads a volume group. `devices` must be exactly its physical volumes.

@@ -101,6 +101,11 @@ impl BlockDevice {
         attribute(&self.sysfs(path))
     }
 
+    /// The name that `lsblk` prints.
+    pub(crate) fn display_name(&self) -> String {
+        Some(self.attribute("dm/name")).filter(|name| !name.is_empty()).unwrap_or_else(|| self.name.clone())
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.attribute("size").parse().unwrap_or(0) * SECTOR
     }

@@ -28,6 +28,8 @@ global{system_id_source="lvmlocal" use_lvmlockd=0 activation=0}"#;
 /// The logical volumes for the domain metadata and for all data.
 pub const RECORDS: &str = "qmeta";
 pub const DATA: &str = "qdata";
+/// The start of the id of each physical volume that Quorate creates.
+pub(crate) const ID_PREFIX: &str = "Quorate";
 /// Any disk format has a signature within this many bytes of the start.
 const EMPTY_BYTES: usize = 4 << 20;
 
@@ -73,7 +75,7 @@ impl Drop for Claim {
 /// oVirt's domains or to another host's running request, so a host reuses only its own.
 fn own_id_prefix() -> String {
     let machine = attribute(Path::new("/etc/machine-id"));
-    format!("Quorate{}", &blake3::hash(format!("quorate pv {machine}").as_bytes()).to_hex()[..9])
+    format!("{ID_PREFIX}{}", &blake3::hash(format!("quorate pv {machine}").as_bytes()).to_hex()[..9])
 }
 
 /// Makes physical volumes of empty devices, and of those that an interrupted request of this host left unused.

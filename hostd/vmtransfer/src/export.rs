@@ -53,7 +53,10 @@ impl<'a> Contents<'a> {
                 vm.spec.uefi_variables.is_some() && variables.is_none(),
                 "UEFI variables and TPM state, which are a file of the hosts; run `quorate disk adopt` first",
             ),
-            (disks.len() < vm.spec.disks.len(), "read-only and shareable disks, and disks that are paths on the hosts"),
+            (
+                disks.len() < vm.spec.disks.len(),
+                "read-only and shareable disks, direct LUNs, and disks that are paths on the hosts",
+            ),
             (vm.spec.cdroms.iter().any(|image| !image.is_empty()), "the images in its CD-ROM drives"),
             (!vm.spec.kernel.is_empty(), "its kernel and initrd, which are files of the hosts"),
             (vm.spec.host_devices().next().is_some(), "the data on its PCI and USB devices"),

@@ -585,6 +585,12 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "clone-differs-from-source": "복제본은 원본의 펌웨어, 머신 유형, 디스크를 유지해야 합니다. 복제한 뒤 변경하십시오",
   "copy-too-small": "{disk}의 크기는 {size}이며 사본은 더 작을 수 없습니다",
   "deleted-disk-with-volumes": "볼륨이 남아 있는 삭제된 디스크",
+  "direct-lun-in-template": "템플릿에는 직접 LUN을 포함할 수 없습니다. 먼저 가상 머신에서 분리하십시오",
+  "direct-lun-invalid": "직접 LUN은 `lun:` 뒤에 `multipath -ll` 출력의 WWID를 적습니다",
+  "direct-lun-needs-site-admin": "직접 LUN을 연결하려면 사이트의 admin 역할이 필요합니다",
+  "direct-lun-not-copied":
+    "{path}: 직접 LUN은 스냅샷, 복제, 백업에 포함할 수 없습니다. `snapshot create --disk`로 다른 디스크를 선택하거나, 백업하려면 `backup=false` 옵션을 지정하거나, LUN을 분리하십시오",
+  "direct-lun-not-raw": "직접 LUN은 항상 raw입니다. `format` 옵션을 제거하십시오",
   "disk-attached": "{vm} 가상 머신에 연결되어 있습니다; `quorate disk detach {disk} {vm}`",
   "disk-being-created": "아직 생성 중입니다; `quorate job list`",
   "disk-cannot-shrink": "현재 크기는 {size}이며 디스크는 줄일 수 없습니다",
@@ -665,6 +671,9 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "lun-invalid": "절대 경로, `multipath -ll` 출력의 WWID 또는 iSCSI 대상의 LUN 번호여야 합니다",
   "lun-layout-mismatch": "LUN이 기록된 구성과 다릅니다",
   "lun-listed-twice": "{lun}: 중복되었거나 쉼표가 있습니다",
+  "lun-not-shared": "LUN {wwid}: {vm} 가상 머신에 연결되어 있습니다. 그 가상 머신에서 분리하거나 양쪽 모두 `shareable`로 지정하십시오",
+  "lun-of-domain": "LUN {wwid}: {domain} 스토리지 도메인에 속합니다. 다른 LUN을 지정하십시오",
+  "lun-of-vm": "LUN {wwid}: {vm} 가상 머신에 연결되어 있습니다. 먼저 분리하거나 다른 LUN을 지정하십시오",
   "memory-snapshot-in-run-once": "메모리 스냅샷을 복원하면 한 번 실행 설정이 영구 적용됩니다. 메모리 없이 생성하십시오",
   "memory-snapshot-vm-not-running": "메모리 스냅샷은 정의된 디스크로 실행 중인 게스트에서만 가능합니다; `quorate vm start {vm}`",
   "migration-layers-not-copyable":

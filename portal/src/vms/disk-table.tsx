@@ -42,7 +42,7 @@ export function VmDisks({ view, may }: { view: VmDetails; may: Availability | un
           {catalog.vmDisks.insertCd}
         </ActionButton>
       )}
-      {disks.some(({ path, read_only }) => !isStored(path) && !read_only) && (
+      {disks.some(({ path, read_only }) => path.startsWith("/") && !read_only) && (
         <DialogButton text={catalog.vmDisks.adopt} dialog={(props) => <AdoptDialog {...props} vm={view.id} />} />
       )}
     </span>

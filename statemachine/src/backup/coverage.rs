@@ -9,6 +9,7 @@ use super::{BackupSchedule, MINUTE_MS};
 use crate::ids::VmId;
 use crate::reasons;
 use crate::state::{State, VmSpec};
+use crate::storage::direct_lun::unmanaged_disk_reason;
 use crate::storage::{Consistency, DiskId, SnapshotId, own_disks_of, without_excluded_disks};
 
 /// The backups of one VM in one repository.
@@ -91,7 +92,7 @@ impl State {
         let spec = without_excluded_disks(&known.spec);
         let mut own = spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
         match own.find(|volume| DiskId::of_path(volume.path).is_none()) {
-            Some(file) => Some(reasons::disk_unmanaged(&file.path, &known.name)),
+            Some(file) => Some(unmanaged_disk_reason(file.path, &known.name)),
             None if self.lost_disks(known).next().is_some() => Some(reasons::vm_lost_disks(&known.name)),
             None => (!has_disk_to_back_up(&known.spec)).then(|| reasons::NO_DISK_TO_BACK_UP.to_owned()),
         }

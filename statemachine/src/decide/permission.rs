@@ -240,6 +240,20 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     Err(forbidden(actor, &reasons::role_required(&needed, &scope.display_name())))
 }
 
+/// For a rule whose result needs more than the role that has admitted its command.
+pub(super) fn require_site_admin(context: &Context<'_>, why: &str) -> Result<(), Rejection> {
+    let actor = &context.request.actor;
+    let is_admin = match *actor {
+        Actor::Root(_) => true,
+        Actor::Token(id) | Actor::TokenFrom(id, _) => purpose(context, id, None)? == TokenPurpose::Admin,
+        Actor::User { token: Some(token), .. } => {
+            context.roles_of(token).on(context.state, Scope::Site) >= Some(UserRole::Admin)
+        }
+        Actor::User { .. } | Actor::Host(_) | Actor::Duty(_) | Actor::Joiner => false,
+    };
+    if is_admin { Ok(()) } else { Err(forbidden(actor, why)) }
+}
+
 fn forbidden(actor: &Actor, why: &str) -> Rejection {
     let who = match actor {
         Actor::Root(host) => format!("root on host {host}"),

@@ -374,7 +374,7 @@ pub(super) fn check_volumes<'a>(
     };
     for volume in volumes {
         let holder = state.open_volumes.clashing(vm, &volume).or_else(|| suspended(&volume));
-        if let Some(holder) = holder {
+        if let Some(holder) = holder.or_else(|| super::storage::direct_lun::holder(state, vm, &volume)) {
             let holder = context.shown_name(context.vm(holder)?);
             return Err(Rejection::DiskInUse { name: name.to_owned(), path: volume.path.to_owned(), holder });
         }

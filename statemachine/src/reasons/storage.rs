@@ -6,6 +6,13 @@ reasons! {
     copy_too_small(disk: Word, size: Text) = "{disk} has a size of {size}, and a copy cannot be smaller";
     DISK_OF_REMOVED_DOMAIN = "a disk of a removed storage domain";
     DELETED_DISK_WITH_VOLUMES = "a deleted disk whose volumes still exist";
+    DIRECT_LUN_IN_TEMPLATE = "a template cannot have a direct LUN; detach it from the VM first";
+    DIRECT_LUN_INVALID = "a direct LUN is `lun:` followed by its WWID as `multipath -ll` prints it";
+    DIRECT_LUN_NEEDS_SITE_ADMIN = "attaching a direct LUN needs the role admin on the site";
+    direct_lun_not_copied(path: Word) =
+        "{path} is a direct LUN, which no snapshot, clone or backup can include; choose the other disks with `snapshot \
+         create --disk`, give it the option `backup=false` for backups, or detach it";
+    DIRECT_LUN_NOT_RAW = "a direct LUN is always raw; remove the option `format`";
     disk_attached(vm: Word, disk: Word) = "it is attached to VM {vm}; run `quorate disk detach {disk} {vm}`";
     DISK_BEING_CREATED = "it is still being created; see `quorate job list`";
     disk_cannot_shrink(size: Text) = "its size is {size}, and a disk cannot shrink";
@@ -100,6 +107,10 @@ reasons! {
     LUN_INVALID = "must be an absolute path, a WWID as `multipath -ll` prints it, or a LUN number of an iSCSI target";
     LUN_LAYOUT_MISMATCH = "its LUNs do not match the recorded layout";
     lun_listed_twice(lun: Text) = "{lun} is listed twice, or contains a comma";
+    lun_not_shared(wwid: Word, vm: Text) =
+        "LUN {wwid} is attached to VM {vm}; detach it there, or make it `shareable` in both VMs";
+    lun_of_domain(wwid: Word, domain: Word) = "LUN {wwid} belongs to storage domain {domain}; specify another LUN";
+    lun_of_vm(wwid: Word, vm: Word) = "LUN {wwid} is attached to VM {vm}; detach it first, or specify another LUN";
     MEMORY_SNAPSHOT_IN_RUN_ONCE =
         "restoring a memory snapshot would make its run-once settings permanent; take the snapshot without memory";
     memory_snapshot_vm_not_running(vm: Word) =

@@ -20,6 +20,7 @@
 
 pub mod background_tasks;
 pub mod description;
+pub(crate) mod direct_lun;
 pub mod disk;
 pub mod domain;
 pub mod extents;
@@ -33,6 +34,7 @@ pub mod template;
 pub mod usage;
 
 pub use description::*;
+pub use direct_lun::{LUN_PREFIX, direct_lun_wwid};
 pub use disk::*;
 pub use domain::*;
 pub use job::*;

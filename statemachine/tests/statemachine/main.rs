@@ -10,6 +10,7 @@ mod backup_group_rules;
 mod backup_rules;
 mod data_center_rules;
 mod device_rules;
+mod direct_lun_rules;
 mod edit_rules;
 mod encodings;
 mod escalation;

@@ -784,6 +784,7 @@ def recovery(g: Guide) -> None:
 def san(g: Guide) -> None:
     for command in ("create san", "create fast", "set-portals", "set fast", "extend", "grow"):
         g.parse(f"storage {command}", SAN)
+    g.parse("vm hotplug", SAN)
     # Every `parse` relies on this behavior.
     g.expect(g.attempt("quorate storage grow san --no-such-option --help").returncode, 2)
 

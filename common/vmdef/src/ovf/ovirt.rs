@@ -163,9 +163,9 @@ pub(super) fn read_disks(items: &[&Node], catalog: &Catalog<'_>, vm: &mut Source
         let image = catalog.image(top)?;
         if is_memory || is_unplugged || lun.is_some() {
             match lun {
-                Some(lun) => {
-                    vm.notice(format!("its disk {alias:?}: it is the direct LUN {lun}; attach it by its path"))
-                }
+                Some(lun) => vm.notice(format!(
+                    "its disk {alias:?}: it is the direct LUN {lun}; attach it with the path lun:{lun}"
+                )),
                 None if is_memory => {}
                 None => vm.notice(format!("its disk {alias:?} ({}), which was unplugged", image.location)),
             }

@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use statemachine::codec;
 use statemachine::ids::{Epoch, HostId, MigrationId};
 use statemachine::state::{MemoryPages, VmSpec};
+use statemachine::storage::direct_lun_wwid;
 
 use super::AgentConfig;
 use super::guest_files::{self, GuestIdentity, GuestPaths};
@@ -88,7 +89,8 @@ impl Preflight {
             Path::new(&spec.kernel).starts_with(root) || spec.volumes().any(|it| Path::new(it.path).starts_with(root))
         };
         let roots = self.allowed_paths.iter().filter(holds_a_file).map(|root| root.display().to_string());
-        roots.chain(self.stored.domain_ids(spec)).collect()
+        let luns = spec.disks.iter().filter_map(|disk| direct_lun_wwid(&disk.path)).map(str::to_owned);
+        roots.chain(luns).chain(self.stored.domain_ids(spec)).collect()
     }
 
     fn check_files(&self, request: &PreflightRequest) -> Result<(), guest_files::GuestFilesError> {

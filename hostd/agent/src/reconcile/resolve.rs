@@ -1,4 +1,4 @@
-//! Resolves `disk:<id>` in a definition to the disk's current files on this host.
+//! Resolves `disk:<id>` in a definition to the disk's current files on this host, and `lun:<wwid>` to its device.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use statemachine::state::{BackingImage, Discard, Disk, OnError, VmSpec};
-use statemachine::storage::{DiskId, VolumeId, disks_of, extents, places_of};
+use statemachine::storage::{DiskId, VolumeId, direct_lun_wwid, disks_of, extents, places_of};
 use statemachine::{Epoch, Fold, State, VmId};
+use storage::direct_lun;
+use storage::medium::Access;
 use storage::volumes::{Layer, Volumes};
 use tokio::sync::watch;
 use vmm_control::{DiskConfig, MediumConfig};
@@ -196,13 +198,13 @@ impl Resolver {
 
     /// Blocks on storage. An unreachable ISO image is left unresolved, because the guest may be able to run without it.
     pub fn resolve(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
-        self.resolve_by(Volumes::linked_chain, spec, allowed)
+        self.resolve_by(Access::Use, spec, allowed)
     }
 
-    /// Like [`Resolver::resolve`] for a preflight check, with no side effects on this host. No guest may use these
-    /// paths.
+    /// Like [`Resolver::resolve`] for a preflight check. Its only side effect is the scan for a missing direct LUN. No
+    /// guest may use these paths.
     pub fn look(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
-        self.resolve_by(Volumes::unmapped, spec, allowed)
+        self.resolve_by(Access::Look, spec, allowed)
     }
 
     /// `disk adopt` and the import of an oVirt domain leave the old path as a hard link to a volume. A guest that wrote
@@ -224,12 +226,31 @@ impl Resolver {
         Err(GuestFilesError::Stored { disk: path.to_owned(), why })
     }
 
-    fn resolve_by(&self, chain: Chain, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
+    fn direct_lun(&self, spec: &VmSpec, disk: &Disk, access: Access) -> Result<Option<PathBuf>, GuestFilesError> {
+        let Some(((_, fold), wwid)) = self.site.as_ref().zip(direct_lun_wwid(&disk.path)) else { return Ok(None) };
+        let fold = fold.borrow().clone();
+        let failed = |why: String| GuestFilesError::Stored { disk: disk.id.clone(), why };
+        let device = direct_lun::device(&fold.state, wwid, access).map_err(|why| failed(why.to_string()))?;
+        // The device becomes an allowed path, through which a second disk could write to a read-only LUN.
+        let node = device.canonicalize().map_err(|why| failed(why.to_string()))?;
+        match spec.volumes().find(|it| std::fs::canonicalize(it.path).is_ok_and(|other| other == node)) {
+            Some(alias) => Err(failed(format!("{} is the same LUN; detach it", alias.path))),
+            None => Ok(Some(device)),
+        }
+    }
+
+    fn resolve_by(&self, access: Access, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
+        let chain: Chain = if access == Access::Use { Volumes::linked_chain } else { Volumes::unmapped };
         let mut written = spec.volumes().filter(|it| !it.read_only && DiskId::of_path(it.path).is_none());
         written.try_for_each(|file| self.check_not_adopted(file.path))?;
+        let luns = spec.disks.iter().map(|disk| self.direct_lun(spec, disk, access)).collect::<Result<Vec<_>, _>>()?;
         let (mut spec, mut allowed) = (spec.clone(), allowed.to_vec());
         spec.disks.iter_mut().for_each(|disk| self.pause_on_backup_errors(disk));
         spec.disks.iter_mut().for_each(|disk| self.keep_preallocation(disk));
+        for (disk, device) in spec.disks.iter_mut().zip(luns).filter_map(|(disk, lun)| Some((disk, lun?))) {
+            disk.path = device.display().to_string();
+            allowed.push(device);
+        }
         let mut chains = Vec::new();
         for (path, content) in places_of(&mut spec) {
             let layers = match DiskId::of_path(path).map(|id| self.layers(id, chain)) {

@@ -83,6 +83,9 @@ fn disk(path: &Path, stored: &Resolver) -> Option<DiskSize> {
     if let Some(id) = path.to_str().and_then(DiskId::of_path) {
         return stored.size_and_allocation(id).map(|(bytes, allocated_bytes)| DiskSize { bytes, allocated_bytes });
     }
+    if let Some(wwid) = path.to_str().and_then(statemachine::storage::direct_lun_wwid) {
+        return storage::direct_lun::bytes(wwid).map(|bytes| DiskSize { bytes, allocated_bytes: bytes });
+    }
     let file = std::fs::File::open(path).ok()?;
     let facts = file.metadata().ok()?;
     // A block device reports no length in its metadata, and is fully allocated.

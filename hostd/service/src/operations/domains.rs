@@ -84,13 +84,11 @@ impl Writer {
     fn connection(&self, body: &DomainAdd, access: Access) -> impl FnOnce() -> storage::Result<Medium> + use<> {
         let (DomainAdd { place, password, .. }, mounts) = (body.clone(), self.host.storage.mounts());
         let none = || storage::Error::Refused("a CHAP user needs a password".to_owned());
+        let member = self.host.member.clone();
         move || {
-            medium::connect(
-                &place,
-                &|| password.as_ref().map(|it| it.expose().to_owned()).ok_or_else(none),
-                &mounts,
-                access,
-            )
+            let password = || password.as_ref().map(|it| it.expose().to_owned()).ok_or_else(none);
+            let medium = medium::connect(&place, &password, &mounts, access)?;
+            storage::direct_lun::check_not_attached(&member.fold().state, &medium).map(|()| medium)
         }
     }
 

@@ -20,12 +20,6 @@ fn find_iscsi(host: &FakeHost, name: &str) -> Result<PathBuf> {
     find(&host.system, &iscsi::log_in(&host.system, &target, &|| unreachable!())?, 2, name)
 }
 
-/// LVM's label: its signature, the offset of the PV header, and that header's id.
-fn write_label(host: &FakeHost, disk: &str, id: &str) {
-    let sector = [&b"LABELONE"[..], &[0; 12], &32u32.to_le_bytes(), b"LVM2 001", id.as_bytes()].concat();
-    fs::write(host.path(&format!("dev/{disk}")), sector).unwrap();
-}
-
 /// With `find_multipaths strict`.
 fn install_multipathd(host: &FakeHost) {
     host.program("multipath", "touch wwids");
@@ -148,7 +142,7 @@ fn a_map_is_resized_once_all_its_paths_have_the_new_size() {
 fn a_path_to_another_lun_is_removed_from_a_map_that_exists() {
     let (host, mut check) = (two_paths(), PathCheck::default());
     host.sh(MAP);
-    let label = |disk: &str, id: &str| write_label(&host, disk, id);
+    let label = |disk: &str, id: &str| host.write_lvm_label(disk, id);
     let (own, map) = ("a".repeat(32), host.path("dev/mapper/mpatha"));
     ["sda", "sdb"].into_iter().for_each(|disk| label(disk, &own));
     check.verify(&host.system, &map, &own).unwrap();
@@ -169,12 +163,12 @@ fn a_path_that_appears_after_its_lun_was_enlarged_joins_the_map() {
     let host = two_paths();
     host.sh(&format!("{}; put sys/class/block/sdb/size 16777216", MAP.trim_end_matches(" sdb")));
     host.program("multipathd", "cp sys/class/block/sda/size sys/class/block/dm-0/size; echo ok");
-    write_label(&host, "dm-0", &"a".repeat(32));
-    write_label(&host, "sdb", &"b".repeat(32));
+    host.write_lvm_label("dm-0", &"a".repeat(32));
+    host.write_lvm_label("sdb", &"b".repeat(32));
     find_iscsi(&host, "1").unwrap();
     assert_eq!(host.calls(), [""; 0], "it is another LUN");
 
-    write_label(&host, "sdb", &"a".repeat(32));
+    host.write_lvm_label("sdb", &"a".repeat(32));
     // What the rescan of the old path finds.
     host.sh("put sys/class/block/sda/size 16777216");
     find_iscsi(&host, "1").unwrap();
@@ -186,7 +180,7 @@ fn a_path_that_missed_the_growth_of_its_lun_is_rescanned_and_joins_the_map() {
     let host = two_paths();
     host.sh(&format!("{}; put sys/class/block/sdb/size 4194304", MAP.trim_end_matches(" sdb")));
     host.program("multipathd", "[ $(cat sys/class/block/sdb/device/rescan) = 1 ]; echo ok >>calls; echo ok");
-    ["dm-0", "sdb"].into_iter().for_each(|disk| write_label(&host, disk, &"a".repeat(32)));
+    ["dm-0", "sdb"].into_iter().for_each(|disk| host.write_lvm_label(disk, &"a".repeat(32)));
     find_iscsi(&host, "1").unwrap();
     assert_eq!(host.calls(), ["multipathd add path sdb", "ok"]);
 }

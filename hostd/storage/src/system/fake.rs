@@ -70,6 +70,12 @@ impl FakeHost {
         self.path(link)
     }
 
+    /// The label's signature, the offset of the PV header, and that header's id.
+    pub(crate) fn write_lvm_label(&self, disk: &str, id: &str) {
+        let sector = [&b"LABELONE"[..], &[0; 12], &32u32.to_le_bytes(), b"LVM2 001", id.as_bytes()].concat();
+        fs::write(self.path(&format!("dev/{disk}")), sector).unwrap();
+    }
+
     pub(crate) fn read(&self, path: &str) -> String {
         fs::read_to_string(self.path(path)).unwrap()
     }

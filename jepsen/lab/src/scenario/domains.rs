@@ -2,6 +2,7 @@
 //! The admin commands are in the scripts of `jepsen/lab/domains`. [`spm`] fails the SPM during jobs, and [`lease`] fails a
 //! guest's host.
 
+mod direct_lun;
 mod lease;
 mod multipath;
 pub mod outage;
@@ -41,6 +42,8 @@ pub const UNPACK_BUNDLE: &str = "tar -xf /dev/disk/by-id/virtio-bundle -C /root"
 pub enum Part {
     /// An iSCSI domain with two portals loses a path under a guest, gets it back, and its LUN grows.
     Multipath,
+    /// A guest on a direct LUN migrates, and LUNs of a domain, a host or another VM are rejected.
+    DirectLun,
     /// A deleted disk that is still open, and a guest whose host is falsely declared off.
     Leases,
     /// From create to delete on each type of domain.
@@ -83,6 +86,7 @@ pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()
             Part::Spm => spm::run(stage).await?,
             Part::Snapshots => script(stage, CLIENT_HOST, &format!("load {snapshots}")).await?,
             Part::Multipath => multipath::run(stage).await?,
+            Part::DirectLun => direct_lun::run(stage).await?,
             Part::Backup => backup(stage, snapshots).await?,
             Part::Import => import(stage).await?,
         }

@@ -258,7 +258,7 @@ pub(super) fn adopt(draft: &mut Draft<'_>, id: VmId, domain: Option<DomainId>) -
         vm.spec.uefi_variables.iter().map(|path| (Disk::raw(attach::VARIABLES, path), DiskContent::Variables));
     let mut volumes = Vec::new();
     for (file, content) in own.map(|disk| (disk.clone(), DiskContent::Data)).chain(variables) {
-        if DiskId::of_path(&file.path).is_some() {
+        if DiskId::of_path(&file.path).is_some() || crate::storage::direct_lun_wwid(&file.path).is_some() {
             continue;
         }
         let names_it =

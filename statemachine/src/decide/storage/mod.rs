@@ -8,6 +8,7 @@
 pub(super) mod attach;
 mod attempt;
 pub(super) mod backup;
+pub(super) mod direct_lun;
 mod disk;
 mod disk_id;
 mod domain;

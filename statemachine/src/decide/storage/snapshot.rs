@@ -12,7 +12,8 @@ use crate::event::{SnapshotRemoved, SnapshotScheduleChanged};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
 use crate::rejection::EntityKind;
-use crate::state::{State, Vm};
+use crate::state::{State, Vm, VmSpec};
+use crate::storage::direct_lun::{is_exclusive_direct_lun, unmanaged_disk_reason};
 use crate::storage::{
     Allocation, CHAIN_MAX, DiskContent, DiskId, JobKind, MIB, NewVolume, Snapshot, SnapshotId, SnapshotKind,
     SnapshotSchedule, Source, StepEffect, VolumeId, own_disks_of, without_excluded_disks,
@@ -66,7 +67,11 @@ fn take(
     chosen: Option<&BTreeSet<DiskId>>,
 ) -> RuleResult {
     let (vm, order) = (draft.vm(id)?, JobRequest::on_vm(draft, JobKind::Snapshot, id)?);
-    let disks = if kind == SnapshotKind::Checkpoint { backed_up_disks(&vm)? } else { stored_disks(&vm)? };
+    let disks = match kind {
+        SnapshotKind::Checkpoint => backed_up_disks(&vm)?,
+        _ if chosen.is_some() && !memory => stored_disks(&without_exclusive_direct_luns(&vm))?,
+        _ => stored_disks(&vm)?,
+    };
     let disks = match chosen {
         Some(chosen) => select(draft, disks, chosen, memory)?,
         None => disks,
@@ -111,13 +116,19 @@ fn take(
 pub(super) fn stored_disks(vm: &Vm) -> RuleResult<Vec<DiskId>> {
     let mut own = vm.spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
     if let Some(file) = own.find(|volume| DiskId::of_path(volume.path).is_none()) {
-        return Err(wrong_state(vm, reasons::disk_unmanaged(&file.path, &vm.name)));
+        return Err(wrong_state(vm, unmanaged_disk_reason(file.path, &vm.name)));
     }
     let disks: Vec<_> = own_disks_of(&vm.spec).collect();
     match disks.is_empty() {
         true => Err(wrong_state(vm, reasons::no_disk_to_snapshot(&vm.name))),
         false => Ok(disks),
     }
+}
+
+fn without_exclusive_direct_luns(vm: &Vm) -> Vm {
+    let mut spec = VmSpec::clone(&vm.spec);
+    spec.disks.retain(|disk| !is_exclusive_direct_lun(disk));
+    Vm { spec: spec.into(), ..vm.clone() }
 }
 
 /// Like [`stored_disks`], without those that are excluded from backups. They get no overlay from a checkpoint.
@@ -174,6 +185,8 @@ pub(super) fn restore(
         vm::check_keeps_protected_disks(&draft.state, id, &vm, &known.spec)?;
     }
     attach::check_exclusive(&draft.state, id, &known.spec)?;
+    // The definition changes only when the job ends, which is too late for a rejection.
+    super::direct_lun::check_spec(&draft.context(), id, &known.spec)?;
     vm::check_macs(&draft.context(), id, &known.spec)?;
     vm::check_smbios_uuid(&draft.context(), id, &known.spec)?;
     if memory && known.memory.is_some() {

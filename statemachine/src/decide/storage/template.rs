@@ -14,6 +14,7 @@ use crate::mutant::SiteMutant;
 use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::{Created, Principal, RunStrategy, Scope, UserRole, VmSpec};
+use crate::storage::direct_lun::is_exclusive_direct_lun;
 use crate::storage::{
     DiskContent, DiskId, DiskOwner, DomainId, JobKind, JobProduct, NewVolume, Source, StepEffect, StoredDisk, Template,
     TemplateId, VolumeId, own_disks_of, places_of, without_excluded_disks,
@@ -129,7 +130,9 @@ impl ClonePlan {
                 // A checkpoint also lacks the excluded disks that are files.
                 let lacks_excluded =
                     snapshot.is_checkpoint() && without_excluded_disks(&snapshot.spec).disks != snapshot.spec.disks;
-                if lacks_excluded || !own_disks_of(&snapshot.spec).all(|disk| snapshot.volumes.contains_key(&disk)) {
+                let lacks_disks = snapshot.spec.disks.iter().any(is_exclusive_direct_lun)
+                    || !own_disks_of(&snapshot.spec).all(|disk| snapshot.volumes.contains_key(&disk));
+                if lacks_excluded || lacks_disks {
                     return Err(state_error(EntityKind::Snapshot, &snapshot.name, reasons::SNAPSHOT_INCOMPLETE));
                 }
                 order.0.locks.extend(snapshot.volumes.keys());

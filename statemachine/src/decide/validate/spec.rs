@@ -10,6 +10,7 @@ use crate::rejection::Rejection;
 use crate::state::{
     Disk, DiskFormat, FirstBoot, Interface, MigrationPolicy, Nic, OsKind, RateLimit, ReleaseClass, VmSpec, Volume,
 };
+use crate::storage::direct_lun::{direct_lun_wwid, is_wwid, normalize_direct_luns};
 
 /// The suffix that turns a disk's path into the path of the UEFI variables file.
 const VARIABLES_SUFFIX: &str = ".efivars";
@@ -30,6 +31,7 @@ pub(in crate::decide) fn vm_spec(
     }
     limits::disk_count(spec.machine, spec.disks.len())?;
     // Disks are checked first, because the path of the UEFI variables is derived from them.
+    normalize_direct_luns(&mut spec);
     disks(&spec.disks)?;
     variables(&mut spec, known.and_then(|known| retained_variables(context, known)))?;
     super::first_boot::normalize(context, name, &mut spec, known)?;
@@ -319,7 +321,14 @@ fn disks(disks: &[Disk]) -> Result<(), Rejection> {
             return Err(invalid("disk id", reasons::disk_id_too_long(&disk.id, &DISK_ID_MAX)));
         }
         device("disk id", &disk.id)?;
-        place("disk path", &disk.path)?;
+        match direct_lun_wwid(&disk.path) {
+            Some(wwid) if !is_wwid(wwid) => return Err(invalid("disk path", reasons::DIRECT_LUN_INVALID)),
+            Some(_) if disk.format != DiskFormat::Raw => {
+                return Err(invalid("disk format", reasons::DIRECT_LUN_NOT_RAW));
+            }
+            Some(_) => {}
+            None => place("disk path", &disk.path)?,
+        }
         identity::disk_serial(disk)?;
         image(disk)?;
         bus(disk)?;

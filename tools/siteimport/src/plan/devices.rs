@@ -125,7 +125,7 @@ fn attachment(planner: &Planner<'_>, draft: &mut Draft, of: Owner<'_>, it: &Valu
     }
     let name = name_of("disk", object);
     if !object["lun_storage"].is_null() || !["", "image"].contains(&object.text("storage_type")) {
-        let why = "a direct LUN or an external volume is not copied; attach it with `quorate vm hotplug`";
+        let why = "a direct LUN or an external volume is not copied; attach a LUN with `quorate vm hotplug` and the path lun:WWID";
         draft.warn(PlanResult::Dropped, &format!("disks/{name}"), why);
         return Ok(None);
     }

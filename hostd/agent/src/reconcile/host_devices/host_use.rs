@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use statemachine::storage::direct_lun_wwid;
 use statemachine::{HostId, State};
 
 use super::system::{System, has_vfio_driver, link_name, list, read, read_count, read_hex};
@@ -20,10 +21,13 @@ impl SiteNeeds {
     pub(super) fn of(state: &State, host: HostId) -> SiteNeeds {
         let uplinks = state.physical_networks.values().filter_map(|network| network.uplink_of(host));
         let specs = state.permits_on(host).filter_map(|(_, vm, _)| vm.granted_spec.as_ref());
-        let volumes = specs.flat_map(|spec| spec.volumes()).map(|volume| volume.path);
+        let volumes = specs.flat_map(|spec| spec.volumes()).map(|volume| match direct_lun_wwid(volume.path) {
+            Some(wwid) => format!("/dev/disk/by-id/scsi-{wwid}"),
+            None => volume.path.to_owned(),
+        });
         SiteNeeds {
             uplinks: uplinks.map(str::to_owned).collect(),
-            guest_disks: volumes.filter(|path| path.starts_with("/dev/")).map(str::to_owned).collect(),
+            guest_disks: volumes.filter(|path| path.starts_with("/dev/")).collect(),
         }
     }
 }

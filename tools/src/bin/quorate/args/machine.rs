@@ -172,8 +172,8 @@ pub struct MachineArgs {
     pub guaranteed_memory: Option<u64>,
     /// Disk: id=NAME,path=PATH[,OPTION...]; repeatable, replaces all disks. `none` clears them
     ///
-    /// For a disk on a storage domain, the path is disk:NAME. `ro` makes the disk read-only, and `shareable` lets
-    /// several VMs write to a raw disk. `iops=N` and `mib-per-second=N` are rate limits.
+    /// For a disk on a storage domain, the path is disk:NAME, and for a direct LUN, lun:WWID. `ro` makes the disk
+    /// read-only, and `shareable` lets several VMs write to a raw disk. `iops=N` and `mib-per-second=N` are rate limits.
     ///
     /// `format=raw|qcow2`: the default is raw. The format is never detected, because a guest can write any header to
     /// its raw disk. A file with a qcow2 header is accepted as raw only with an explicit `format=raw`.

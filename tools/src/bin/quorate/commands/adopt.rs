@@ -6,7 +6,7 @@ use hostd_api::storage::DiskAdopt;
 use hostd_api::vm::VmView;
 use hostd_api::write::WriteResponse;
 use statemachine::state::{ExitReason, VmSpec};
-use statemachine::storage::DISK_PREFIX;
+use statemachine::storage::{DISK_PREFIX, LUN_PREFIX};
 use tools::client::ClientError;
 
 use super::{Context, job};
@@ -98,7 +98,7 @@ fn files(spec: &VmSpec) -> Vec<FileUse<'_>> {
     if let Some(path) = &spec.initrd {
         add(path.as_str(), "initrd".to_owned(), "");
     }
-    uses.retain(|file| !file.path.is_empty() && !file.path.starts_with(DISK_PREFIX));
+    uses.retain(|file| !file.path.is_empty() && ![DISK_PREFIX, LUN_PREFIX].iter().any(|it| file.path.starts_with(it)));
     uses
 }
 

@@ -1,0 +1,205 @@
+//! Resolves a direct LUN to a device of this host, and rejects one that a storage domain or the host itself uses.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use rustix::fs::OFlags;
+use rustix::io::Errno;
+use statemachine::{State, reasons};
+
+use crate::error::reject;
+use crate::iscsi::Session;
+use crate::lvm::Label;
+use crate::medium::{Access, Medium};
+use crate::system::{BlockDevice, System, attribute};
+use crate::{PathContext, Result, lun, lvm, volume_group};
+
+/// How long a preflight check waits for the result of a scan.
+const PREFLIGHT_SCAN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// [`Access::Look`] creates no multipath map, which can take longer than a preflight check may.
+pub fn device(state: &State, wwid: &str, access: Access) -> Result<PathBuf> {
+    resolve(&System::host(), state, wwid, access)
+}
+
+/// The size that the kernel has last read. It sends no request to the LUN.
+pub fn bytes(wwid: &str) -> Option<u64> {
+    top_devices(&lun::paths_with_wwid(&System::host(), wwid)).first().map(BlockDevice::bytes)
+}
+
+/// Rejects the LUNs of a new or extended domain if a VM has one of them, whatever name the domain has for it.
+pub fn check_not_attached(state: &State, medium: &Medium) -> Result {
+    let Medium::Devices(devices) = medium else { return Ok(()) };
+    check_devices(&System::host(), state.direct_luns().map(|(wwid, vm)| (wwid, vm.name.as_str())), devices)
+}
+
+fn check_devices<'a>(system: &System, luns: impl Iterator<Item = (&'a str, &'a str)>, nodes: &[PathBuf]) -> Result {
+    let paths: Vec<_> = nodes.iter().filter_map(|node| system.device_at(node)).flat_map(|it| it.paths()).collect();
+    for (wwid, vm) in luns {
+        let has_wwid = lun::wwid_matcher(system, wwid);
+        if paths.iter().any(has_wwid) {
+            return reject(reasons::lun_of_vm(&wwid, &vm));
+        }
+    }
+    Ok(())
+}
+
+fn resolve(system: &System, state: &State, wwid: &str, access: Access) -> Result<PathBuf> {
+    let paths = discover(system, wwid, access)?;
+    let (mut readable, mut has_online_path) = (Vec::new(), false);
+    for device in top_devices(&paths) {
+        // A map without a path would queue the read.
+        if device.paths().iter().any(BlockDevice::is_online) {
+            has_online_path = true;
+            // An ALUA standby path rejects reads.
+            readable.extend(lvm::label(&device.node()).map(|label| (device, label)));
+        }
+    }
+    let Some((first, label)) = readable.first() else {
+        let cause = if has_online_path { "fail to read" } else { "are down" };
+        return reject(format!("all paths to LUN {wwid} {cause}; check the array and the network to it"));
+    };
+    let identity =
+        |device: &BlockDevice, label: &Option<Label>| (device.bytes(), label.as_ref().map(|it| it.id.clone()));
+    if readable.iter().any(|(device, other)| identity(device, other) != identity(first, label)) {
+        return reject(format!(
+            "the devices with the WWID {wwid} differ in size or content; give each LUN a unique WWID, or rescan all \
+             paths of an enlarged one"
+        ));
+    }
+    if let Some(label) = label {
+        check_no_domain(state, wwid, label, &first.node())?;
+    }
+    if let Some(usage) = top_devices(&paths).iter().find_map(|device| host_usage(system, device)) {
+        return reject(format!(
+            "this host uses LUN {wwid} ({usage}); end that use, and exclude the LUN from the host's LVM if the volumes \
+             are the guest's"
+        ));
+    }
+    match access {
+        Access::Look => Ok(first.node()),
+        Access::Use => lun::find(system, &sessions_with(system, &paths), 0, wwid),
+    }
+}
+
+/// Returns at least one path. A LUN that was mapped after the login or the boot appears only after a scan.
+fn discover(system: &System, wwid: &str, access: Access) -> Result<Vec<BlockDevice>> {
+    let mut paths = lun::paths_with_wwid(system, wwid);
+    let (timeout, advice) = match access {
+        _ if !paths.is_empty() => return Ok(paths),
+        Access::Use => (scan(system).map(|()| lun::SCAN_TIMEOUT)?, ""),
+        Access::Look => {
+            scan_in_background(system)?;
+            (PREFLIGHT_SCAN_TIMEOUT, "; if it was just mapped, try again, because the host is rescanning")
+        }
+    };
+    // The kernel adds the disks after a scan has returned.
+    let deadline = Instant::now() + timeout;
+    loop {
+        paths = lun::paths_with_wwid(system, wwid);
+        if !paths.is_empty() {
+            return Ok(paths);
+        }
+        if Instant::now() >= deadline {
+            return reject(lun::not_found(&[], wwid) + advice);
+        }
+        std::thread::sleep(lun::POLL_INTERVAL);
+    }
+}
+
+fn scan(system: &System) -> Result {
+    for session in Session::of_host(system).iter().filter(|session| session.is_logged_in()) {
+        // The LUN may be on another target.
+        let _ = session.rescan();
+    }
+    lun::scan_fibre_channel(system)
+}
+
+/// A scan can take longer than a preflight check may, and the host would then count as unresponsive for other VMs too.
+fn scan_in_background(system: &System) -> Result {
+    static SCANS: Mutex<BTreeMap<System, JoinHandle<Result>>> = Mutex::new(BTreeMap::new());
+    let mut scans = SCANS.lock().unwrap_or_else(PoisonError::into_inner);
+    if scans.get(system).is_some_and(|running| !running.is_finished()) {
+        return Ok(());
+    }
+    let own = system.clone();
+    let started = std::thread::Builder::new().name("lun-scan".to_owned()).spawn(move || scan(&own));
+    let previous = scans.insert(system.clone(), started.at("scan", &system.path("sys/class/scsi_host"))?);
+    previous.and_then(|ended| ended.join().ok()).unwrap_or(Ok(()))
+}
+
+/// All sessions of the targets that expose these paths, so that those that lack the LUN are rescanned.
+fn sessions_with(system: &System, paths: &[BlockDevice]) -> Vec<Session> {
+    let mut sessions = Session::of_host(system);
+    let exposing = sessions.iter().filter(|session| session.disks().iter().any(|(_, disk)| paths.contains(disk)));
+    let targets: Vec<_> = exposing.map(Session::target).collect();
+    sessions.retain(|session| targets.contains(&session.target()));
+    sessions
+}
+
+/// The multipath map, and the paths that are outside of it.
+fn top_devices(paths: &[BlockDevice]) -> Vec<BlockDevice> {
+    let mut devices: Vec<_> = paths.iter().map(|path| path.multipath_map().unwrap_or_else(|| path.clone())).collect();
+    devices.sort();
+    devices.dedup();
+    devices
+}
+
+fn check_no_domain(state: &State, wwid: &str, label: &Label, node: &Path) -> Result {
+    let id = label.id.as_str();
+    if let Some(domain) = state.domains.values().find(|domain| domain.layout.luns.iter().any(|lun| lun.id == id)) {
+        return reject(reasons::lun_of_domain(&wwid, &domain.name));
+    }
+    match id.starts_with(volume_group::ID_PREFIX) || lvm::is_in_ovirt_domain(node, label)? {
+        true => reject(format!(
+            "LUN {wwid} contains a storage domain that is not in this site; import it with `quorate storage import`, or \
+             specify another LUN"
+        )),
+        false => Ok(()),
+    }
+}
+
+/// The kernel and kpartx expose the guest's partitions on the host, which is harmless until something uses one.
+fn host_usage(system: &System, device: &BlockDevice) -> Option<String> {
+    let name = device.display_name();
+    if let Some(point) = mount_point(system, device) {
+        return Some(format!("{name} is mounted at {point}"));
+    }
+    // A multipath map holds its paths already while multipathd builds it.
+    let is_mapping =
+        |holder: &BlockDevice| ["part", "mpath-"].iter().any(|it| holder.attribute("dm/uuid").starts_with(it));
+    let (mapped, holders): (Vec<_>, Vec<_>) = device.holders().into_iter().partition(is_mapping);
+    if let Some(holder) = holders.first() {
+        return Some(format!("{name} is part of {}", holder.display_name()));
+    }
+    let entries = system.devices_in(&device.sysfs(""));
+    let partitions = entries.iter().filter(|entry| device.sysfs(&entry.name).join("partition").exists());
+    partitions.chain(&mapped).find_map(|partition| host_usage(system, partition)).or_else(|| {
+        // A mapping claims the whole device.
+        (mapped.is_empty() && is_claimed(&device.node())).then(|| format!("{name} is swap space or open exclusively"))
+    })
+}
+
+fn mount_point(system: &System, device: &BlockDevice) -> Option<String> {
+    let (mounts, number) = (attribute(&system.path("proc/self/mountinfo")), device.attribute("dev"));
+    let mut mounts = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
+    mounts.find(|fields| fields.get(2) == Some(&number.as_str()))?.get(4).map(|point| (*point).to_owned())
+}
+
+/// Finds users that sysfs does not show, such as ZFS and other mount namespaces.
+fn is_claimed(node: &Path) -> bool {
+    // Two checks of one LUN would otherwise find each other.
+    static PROBE: Mutex<()> = Mutex::new(());
+    let _probe = PROBE.lock().unwrap_or_else(PoisonError::into_inner);
+    let flags = (OFlags::EXCL | OFlags::NONBLOCK).bits() as i32;
+    let error = File::options().read(true).custom_flags(flags).open(node).err();
+    error.is_some_and(|error| Errno::from_io_error(&error) == Some(Errno::BUSY))
+}

@@ -1,0 +1,93 @@
+//! Rejects a result in which a direct LUN has a second user. It runs after every rule, so that no way of changing a VM
+//! or a domain can miss it. Each host repeats the check for the names that only it can resolve.
+
+use super::RuleResult;
+use crate::command::{Actor, Command, StorageCommand};
+use crate::decide::{Context, permission, validate};
+use crate::event::Event;
+use crate::ids::{DomainId, VmId};
+use crate::reasons;
+use crate::rejection::Rejection;
+use crate::state::{State, VmSpec, Volume};
+use crate::storage::DomainPlace;
+use crate::storage::direct_lun::{DIRECT_LUN_LEVEL, direct_lun_wwid, wwid_in_name};
+
+pub(in crate::decide) fn check_events(context: &Context<'_>, events: &[Event]) -> RuleResult {
+    events.iter().try_for_each(|event| match event {
+        Event::DomainDefined(e) => check_domain(context.state, e.domain, &e.definition.place),
+        _ if records_definition(context) => Ok(()),
+        Event::VmDefined(e) => check_spec(context, e.vm, &e.spec),
+        Event::VmSpecChanged(e) => check_spec(context, e.vm, &e.spec),
+        // The leader creates the VMs of a pool, so the LUN would outlast the admin's decision to attach it.
+        Event::TemplateDefined(e) if e.definition.spec.disks.iter().any(|it| direct_lun_wwid(&it.path).is_some()) => {
+            Err(validate::invalid("template", reasons::DIRECT_LUN_IN_TEMPLATE))
+        }
+        _ => Ok(()),
+    })
+}
+
+/// A finished job or an imported domain must be recorded in any case. Of two VMs with one LUN, only one then starts.
+fn records_definition(context: &Context<'_>) -> bool {
+    match &context.request.command {
+        Command::Storage(command) if matches!(**command, StorageCommand::DomainStock { .. }) => true,
+        _ => matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_)),
+    }
+}
+
+/// Checks only what `spec` adds, so that a VM with a conflict can still be changed.
+pub(super) fn check_spec(context: &Context<'_>, id: VmId, spec: &VmSpec) -> RuleResult {
+    let state = context.state;
+    let is_new = |volume: &Volume<'_>| {
+        let known = state.vms.get(&id).into_iter().flat_map(|vm| state.lun_specs_of(id, vm));
+        known.flat_map(VmSpec::volumes).all(|old| old != *volume)
+    };
+    for volume in spec.volumes() {
+        let Some(wwid) = wwid_in_name(volume.path).filter(|_| is_new(&volume)) else { continue };
+        if direct_lun_wwid(volume.path).is_some() {
+            if context.level() < DIRECT_LUN_LEVEL {
+                return Err(Rejection::FeatureLevel { needed: DIRECT_LUN_LEVEL, level: context.level() });
+            }
+            // No `allowed_paths` limits which LUNs a WWID reaches.
+            permission::require_site_admin(context, reasons::DIRECT_LUN_NEEDS_SITE_ADMIN)?;
+            let has_lun = |place| lun_names(place).iter().any(|name| wwid_in_name(name).as_ref() == Some(&wwid));
+            if let Some(domain) = state.domains.values().find(|domain| has_lun(&domain.place)) {
+                return Err(validate::invalid("disk path", reasons::lun_of_domain(&wwid, &domain.name)));
+            }
+        }
+        let clashes = |spec: &VmSpec| spec.volumes().any(|other| is_second_user(&volume, &wwid, &other));
+        let mut others = state.vms.iter().filter(|(other, _)| **other != id);
+        if let Some((_, other)) = others.find(|(other, vm)| state.lun_specs_of(**other, vm).any(clashes)) {
+            return Err(validate::invalid("disk path", reasons::lun_not_shared(&wwid, &context.shown_name(other))));
+        }
+    }
+    Ok(())
+}
+
+/// Another VM whose guest has the same direct LUN open. Unlike the index of open volumes, this compares WWIDs.
+pub(in crate::decide) fn holder(state: &State, vm: VmId, volume: &Volume<'_>) -> Option<VmId> {
+    let wwid = wwid_in_name(volume.path)?;
+    let mut held = state.vms.iter().filter_map(|(id, other)| Some((*id, state.held_spec(id, other)?)));
+    let clashes = |spec: &VmSpec| spec.volumes().any(|other| is_second_user(volume, &wwid, &other));
+    held.find(|(id, spec)| *id != vm && clashes(spec)).map(|(id, _)| id)
+}
+
+/// Two definitions may have the same host path, as in earlier releases.
+fn is_second_user(volume: &Volume<'_>, wwid: &str, other: &Volume<'_>) -> bool {
+    [volume, other].iter().any(|it| direct_lun_wwid(it.path).is_some())
+        && wwid_in_name(other.path).as_deref() == Some(wwid)
+        && volume.clashes(&Volume { path: volume.path, ..*other })
+}
+
+fn lun_names(place: &DomainPlace) -> &[String] {
+    if let DomainPlace::Block { luns, .. } = place { luns } else { &[] }
+}
+
+fn check_domain(state: &State, id: DomainId, place: &DomainPlace) -> RuleResult {
+    let known = state.domains.get(&id).map_or(&[][..], |domain| lun_names(&domain.place));
+    for wwid in lun_names(place).iter().filter(|name| !known.contains(name)).filter_map(|name| wwid_in_name(name)) {
+        if let Some((_, vm)) = state.direct_luns().find(|(other, _)| other.eq_ignore_ascii_case(&wwid)) {
+            return Err(validate::invalid("lun", reasons::lun_of_vm(&wwid, &vm.name)));
+        }
+    }
+    Ok(())
+}
