@@ -7,7 +7,7 @@ import type { EventData } from "./schemas.ts";
 export type Severity = "normal" | "warning" | "error";
 
 /** As in SNMP traps. The API does not carry the severity, so a test compares these lists with those of hostd. */
-export const ERROR_KINDS = ["HostUnreachable", "HostFenced", "VmObservedDiskFault", "VmObservedExit"];
+export const ERROR_KINDS = ["HostUnreachable", "HostFenced", "HostEvicted", "VmObservedDiskFault", "VmObservedExit"];
 export const WARNING_KINDS = [
   "HostSuspected",
   "HostRebooted",

@@ -180,6 +180,13 @@ test("an iSCSI domain is added with several portals, which can be changed", asyn
   const writes: { method: string; path: string; body: { place?: object } }[] = [];
   await page.route("**/v1/storage{,/**,?*}", (route) => {
     const [request, path] = [route.request(), new URL(route.request().url()).pathname];
+    if (request.method() === "GET" && path.endsWith("/reservations")) {
+      const hosts = [
+        { host: "n1", key_hex: "0x5152000000000001", status: "registered", error: null },
+        { host: "n2", key_hex: "0x5152000000000002", status: "failed", error: "all paths to LUN 1 are down" },
+      ];
+      return route.fulfill({ json: { applied_seq: 1, item: { enabled: true, reserved: false, hosts } } });
+    }
     if (request.method() === "GET") {
       const domain = { id: "1", name: "fast", kind: "iscsi", location: "iqn.a LUN 1", status: "Active", keeper: null, space: null };
       return route.fulfill({ json: { applied_seq: 1, items: [{ ...domain, place, troubles: {} }] } });
@@ -225,6 +232,13 @@ test("an iSCSI domain is added with several portals, which can be changed", asyn
   assert.deepEqual(await axeViolations(page), []);
   await dialog.getByRole("textbox").fill("[::1]:3261");
   assert.deepEqual(await submit(), { method: "PUT", path: "/v1/storage/1/portals", body: { portals: ["[::1]:3261"] } });
+  await button(page, "Actions for fast").click();
+  await page.getByRole("menuitem", { name: "Reservations" }).click();
+  await dialog.getByText("n2: failed all paths to LUN 1 are down").waitFor();
+  await sheet.take(page, "reservations");
+  assert.deepEqual(await axeViolations(page), []);
+  await dialog.getByRole("checkbox").uncheck();
+  assert.deepEqual(await submit(), { method: "PUT", path: "/v1/storage/1/reservations", body: { enabled: false } });
   await button(page, "Actions for fast").click();
   await page.getByRole("menuitem", { name: "Add LUNs" }).click();
   await dialog.getByRole("textbox").fill("2, 3");

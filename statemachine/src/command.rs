@@ -11,6 +11,7 @@ mod host_device;
 mod host_network;
 mod inbound;
 mod inventory;
+mod lun;
 mod network;
 mod project;
 mod request;
@@ -49,13 +50,16 @@ pub use host_device::{DeviceMappingChange, HostDeviceCommand};
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, QuotaChange, VmMetadataChange};
+pub use lun::{LunChange, LunCommand};
 pub use network::{
     NetworkSettings, NicDestination, OverlayOptionsChange, PhysicalSettings, ProfileOptionsChange, ProfileSettings,
 };
 pub use project::{CreatingCommand, ProjectChange, ProjectCommand};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use standby::{SavedReplica, SiteBackupCommand, StandbyCommand};
-pub use storage::{CloneSource, DiskOrigin, DomainChange, NewDisk, StorageCommand, StorageReport};
+pub use storage::{
+    CloneSource, DiskOrigin, DomainChange, HostWriters, NewDisk, ReservationReport, StorageCommand, StorageReport,
+};
 pub use traffic::{NicPolicyChange, TrafficCommand};
 pub use users::{AuthProof, DirectoryStatus, UserChange};
 pub use vm_change::{Level8Change, MachineChange, VmChange, VmSpecChange};
@@ -686,6 +690,7 @@ pub enum Command {
         setting: Seq,
         watchdog_timeout_ms: Option<u32>,
     },
+    Lun(Box<LunCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

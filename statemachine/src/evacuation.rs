@@ -3,6 +3,7 @@
 use crate::ids::VmId;
 use crate::reasons;
 use crate::state::{AdministrativeState, CpuModel, Desired, Eviction, GuestStatus, Host, State, Vm};
+use crate::storage::passthrough::held_passthrough_disk;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EvacuationAction {
@@ -27,6 +28,7 @@ pub fn departure(state: &State, id: VmId, vm: &Vm) -> EvacuationAction {
         }
         None | Some(GuestStatus::PoweringUp) => return EvacuationAction::Stays(reasons::VM_STARTING.to_owned()),
         _ if let Some(device) = state.held_host_device(vm) => Some(reasons::evacuation_host_device(&device, &vm.name)),
+        _ if let Some(disk) = held_passthrough_disk(vm) => Some(reasons::evacuation_passthrough(&disk, &vm.name)),
         Some(GuestStatus::Up | GuestStatus::PausedUser) => None,
         Some(_) => Some(reasons::evacuation_paused_on_error(&vm.name)),
     };

@@ -196,7 +196,7 @@ events! {
     35 HostShutdownBegan level 4 { host: HostId, boot: BootId }
     /// The unreachable host was fenced with this evidence. The exits of the guests whose release class accepts it
     /// follow.
-    36 HostFenced level 5 { host: HostId, evidence: ReleaseEvidence }
+    36 HostFenced level 5 max(|e| e.evidence.feature_level()) { host: HostId, evidence: ReleaseEvidence }
     /// The host's fence devices changed. `devices` is the complete list.
     37 FenceDevicesChanged level 5 { host: HostId, devices: Vec<FenceDevice> }
     /// The proxy host `by` was ordered to power the host off or on, and does so when it applies this event.
@@ -665,6 +665,19 @@ events! {
     /// The host's guests have the lease of the site's failover profile. With `watchdog_timeout_ms`, its watchdog
     /// enforces that profile too.
     461 HostFailoverConfirmed level 13 { host: HostId, watchdog_timeout_ms: Option<u32> }
+    /// Persistent reservations were turned on or off for a block domain.
+    470 DomainReservationsChanged level 13 { domain: DomainId, name: String, is_enabled: bool }
+    /// The host may change its registration on the domain's LUNs until it reports the result.
+    471 HostRegistrationGranted level 13 { domain: DomainId, name: String, host: HostId }
+    /// Ends the host's grant, if it has one. It has no status after clearing the LUNs, or before it has checked them.
+    472 HostRegistrationReported level 13
+        { domain: DomainId, name: String, host: HostId, status: Option<crate::storage::reservation::RegistrationStatus> }
+    /// `by` has preempted the key of the unreachable host, which can no longer write to the domain.
+    473 HostEvicted level 13 { domain: DomainId, name: String, host: HostId, by: HostId }
+    /// A direct LUN was registered, or its registration was changed.
+    480 LunDefined level 13 { lun: DiskId, definition: crate::storage::RegisteredLun }
+    /// The registration of a direct LUN was deleted. Its data is unchanged.
+    481 LunRemoved level 13 { lun: DiskId, name: String }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -681,6 +694,8 @@ pub enum ReleaseEvidence {
     Lease,
     /// The host's fence devices powered it off and confirmed it.
     Power,
+    /// The host was evicted from every storage domain that the guest writes. The guest may still use the network.
+    Storage,
 }
 
 impl ReleaseEvidence {
@@ -690,13 +705,15 @@ impl ReleaseEvidence {
             ReleaseEvidence::Host | ReleaseEvidence::BootId | ReleaseEvidence::Operator => true,
             ReleaseEvidence::Lease => class == ReleaseClass::Lease,
             ReleaseEvidence::Power => matches!(class, ReleaseClass::Lease | ReleaseClass::Power),
+            ReleaseEvidence::Storage => class == ReleaseClass::Storage,
         }
     }
 
-    fn feature_level(self) -> u32 {
+    pub(crate) fn feature_level(self) -> u32 {
         match self {
             ReleaseEvidence::Host | ReleaseEvidence::BootId | ReleaseEvidence::Operator => 1,
             ReleaseEvidence::Lease | ReleaseEvidence::Power => 5,
+            ReleaseEvidence::Storage => 13,
         }
     }
 }
@@ -826,6 +843,8 @@ impl Event {
             Event::HostVfCountChanged(e) => vec![host(&e.host)],
             Event::DeviceMappingDefined(e) => vec![format!("device_mapping/{}", e.name)],
             Event::DeviceMappingRemoved(e) => vec![format!("device_mapping/{}", e.name)],
+            Event::LunDefined(e) => vec![format!("lun/{}", e.lun)],
+            Event::LunRemoved(e) => vec![format!("lun/{}", e.lun)],
             Event::VfProfileDefined(e) => vec![network(&e.network)],
             Event::VmHostDevicesBooked(e) => vec![vm(&e.vm), host(&e.host)],
             Event::LeaderChanged(e) => vec![host(&e.host)],
@@ -847,6 +866,10 @@ impl Event {
             Event::DomainRemoved(e) => vec![domain(&e.domain)],
             Event::DomainSpaceReported(e) => vec![domain(&e.domain)],
             Event::DomainObserved(e) => vec![domain(&e.domain), host(&e.host)],
+            Event::DomainReservationsChanged(e) => vec![domain(&e.domain)],
+            Event::HostRegistrationGranted(e) => vec![domain(&e.domain), host(&e.host)],
+            Event::HostRegistrationReported(e) => vec![domain(&e.domain), host(&e.host)],
+            Event::HostEvicted(e) => vec![domain(&e.domain), host(&e.host), host(&e.by)],
             Event::DomainKeeperChanged(e) => vec![domain(&e.domain), host(&e.host)],
             Event::StaleWriteRefused(e) => vec![domain(&e.domain), host(&e.host)],
             Event::DiskDefined(e) => vec![format!("disk/{}", e.disk)],

@@ -200,6 +200,10 @@ pub(crate) fn substitute_disk_id(disk: DiskId, top: VolumeId) -> DiskId {
     DiskId(derived(b"quorate substitute disk id\0", SiteId::default(), Seq::ZERO, &source))
 }
 
+pub(crate) fn direct_lun_id(wwid: &str) -> DiskId {
+    DiskId(derived(b"quorate direct LUN id\0", SiteId::default(), Seq::ZERO, wwid.as_bytes()))
+}
+
 fn derived(purpose: &[u8], site: SiteId, seq: Seq, more: &[u8]) -> Uuid {
     let hash = blake3::hash(&[purpose, site.0.as_bytes(), &seq.0.to_be_bytes(), more].concat());
     let mut bytes = [0; 16];

@@ -37,6 +37,7 @@ pub enum EntityKind {
     BackupTask,
     Project,
     DeviceMapping,
+    Lun,
 }
 
 impl EntityKind {
@@ -44,6 +45,7 @@ impl EntityKind {
     pub(crate) fn label(self) -> String {
         match self {
             EntityKind::Vm => "VM".to_owned(),
+            EntityKind::Lun => "LUN".to_owned(),
             EntityKind::Domain => "storage domain".to_owned(),
             _ => self.to_string(),
         }
@@ -78,6 +80,7 @@ impl fmt::Display for EntityKind {
             EntityKind::BackupTask => "backup task",
             EntityKind::Project => "project",
             EntityKind::DeviceMapping => "device mapping",
+            EntityKind::Lun => "lun",
         })
     }
 }

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::command::{Actor, Command, ReportId, Request};
+use crate::command::{Actor, Command, ReportId, Request, ReservationReport, StorageCommand, StorageReport};
 use crate::evacuation::{self, EvacuationAction};
-use crate::fencing::{self, protection::Protection};
+use crate::fencing::{self, eviction, protection::Protection};
 use crate::fold::{Answer, Decision, Fold};
 use crate::ids::{HostId, MigrationId, VmId};
 use crate::planner;
@@ -72,8 +72,24 @@ impl Rehearsal {
         Some(rehearsal)
     }
 
-    /// Fences the host as the leader would after lease expiry or a power-off.
+    /// Evicts the host from its storage domains as the other hosts would.
+    fn evict(&mut self, host: HostId) -> Option<()> {
+        loop {
+            let state = &self.fold.state;
+            let due = eviction::due(state, host);
+            let domain = *due.iter().min_by_key(|domain| eviction::is_evicted(state, host, **domain))?;
+            let (lost_at, since) = (state.losses.get(&host)?.at, *state.domain_reservations.get(&domain)?);
+            let luns = state.domains.get(&domain)?.layout.luns.len() as u32;
+            let report = ReservationReport::Preempted { host, lost_at, since, luns };
+            let (by, before) = (eviction::evictors(state, host, domain).next()?, self.fold.head.seq);
+            let command = StorageCommand::Report { host: by, report: StorageReport::Reservation { domain, report } };
+            self.decide(Actor::Host(by), command.into()).ok().filter(|_| self.fold.head.seq > before)?;
+        }
+    }
+
+    /// Fences the host as the site would, by an eviction, a power-off or lease expiry.
     fn fence(&mut self, host: HostId) {
+        self.evict(host);
         let has_device = !fencing::working_devices(&self.fold.state, host).is_empty();
         if let Some((action, by)) = fencing::power_due(&self.fold.state, host).filter(|_| has_device) {
             let order = self.decide(Actor::Duty(self.leader), Command::HostPower { host, action, by: Some(by) });

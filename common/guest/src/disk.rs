@@ -51,6 +51,10 @@ pub struct Disk {
     /// No backup reads or stores the disk. Needs feature level 13. Omitted from JSON if false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub no_backup: bool,
+    /// The guest's INQUIRY and persistent reservation commands reach the direct LUN. Needs feature level 13. Omitted
+    /// from JSON if false.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub passthrough: bool,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) test_flag: bool,
@@ -62,6 +66,7 @@ tagged_fields! {
     positional: id, path, read_only, shareable, format, backing, on_error, rate_limit, slot, discard, block_size, bus;
     0 => serial: Option<String>, level 12;
     1 => no_backup: bool, level 13;
+    2 => passthrough: bool, level 13;
     #[cfg(test)] 200 => test_flag: bool, level 105;
 }
 
@@ -172,6 +177,7 @@ impl Disk {
             bus: DiskBus::Virtio,
             serial: None,
             no_backup: false,
+            passthrough: false,
             #[cfg(test)]
             test_flag: false,
         }
@@ -441,6 +447,7 @@ mod tests {
                 (8, Disk { bus: DiskBus::Scsi, ..disk() }),
                 (12, Disk { bus: DiskBus::Sata, ..disk() }),
                 (13, Disk { no_backup: true, ..disk() }),
+                (13, Disk { passthrough: true, ..disk() }),
                 (8, Disk { bus: DiskBus::Scsi, discard: Discard::Ignore, on_error: OnError::Kill, ..disk() }),
             ];
             for (level, disk) in new {

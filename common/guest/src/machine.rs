@@ -185,7 +185,7 @@ impl MemoryPages {
 pub enum ReleaseClass {
     Lease,
     Power,
-    /// Accepted but not implemented: no storage fencing exists, so the VM waits for an operator.
+    /// The other hosts have evicted its host from the storage. That stops the guest's writes, not its network.
     Storage,
     Operator,
 }

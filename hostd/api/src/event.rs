@@ -345,6 +345,7 @@ impl EventFilter {
             "security_group",
             "address_set",
             "device_mapping",
+            "lun",
             "project",
         ];
         if let Some(entity) = filter.entities.iter().find(|term| !is_term_of(term, &entities)) {

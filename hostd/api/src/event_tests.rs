@@ -121,6 +121,7 @@ fn an_event_is_read_back_from_the_stream_as_the_log_has_it() {
             Event::SiteCertificateChanged(changed) => changed.certificate.key = Sealed::default(),
             Event::RepositoryDefined(defined) => defined.definition.key = Sealed::default(),
             Event::WebhookDefined(defined) => defined.webhook.secret = Sealed::default(),
+            Event::LunDefined(defined) => defined.definition.secret = Some(Sealed::default()),
             Event::VmImportChanged(changed) => changed.record.progress.clear(),
             Event::VmImportProgressed(progressed) => progressed.progress.clear(),
             _ => {}

@@ -22,6 +22,7 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         StateEntry::User(_, user) => clear(&mut user.password),
         StateEntry::Directory(_, directory) => clear(&mut Arc::make_mut(directory).secret),
         StateEntry::Domain(_, domain) => clear(&mut domain.secret),
+        StateEntry::Lun(_, lun) => clear(&mut lun.secret),
         StateEntry::Repository(_, it) => clear(it.secret_access_key.iter_mut().chain([&mut it.key])),
         // It describes the source, so only a site admin reads it.
         StateEntry::VmImport(_, record) => record.progress.clear(),
@@ -129,6 +130,8 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         | StateEntry::Role(..)
         | StateEntry::DomainFacts(..)
         | StateEntry::DomainTrouble(..)
+        | StateEntry::DomainReservations(..)
+        | StateEntry::Registration(..)
         | StateEntry::Disk(..)
         | StateEntry::DiskName(..)
         | StateEntry::Volume(..)
@@ -180,6 +183,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         Event::UserDefined(e) => clear(&mut e.definition.password),
         Event::DirectoryDefined(e) => clear(&mut Arc::make_mut(&mut e.directory).secret),
         Event::DomainDefined(e) => clear(&mut e.definition.secret),
+        Event::LunDefined(e) => clear(&mut e.definition.secret),
         Event::RepositoryDefined(e) => clear(e.definition.secret_access_key.iter_mut().chain([&mut e.definition.key])),
         Event::SiteCertificateChanged(e) => clear([&mut e.certificate.key]),
         Event::TotpEnabled(e) => clear(e.recovery_codes.iter_mut().chain([&mut e.secret])),
@@ -271,6 +275,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::HostVfCountChanged(_)
         | Event::DeviceMappingDefined(_)
         | Event::DeviceMappingRemoved(_)
+        | Event::LunRemoved(_)
         | Event::VfProfileDefined(_)
         | Event::VmHostDevicesBooked(_)
         | Event::LeaderChanged(_)
@@ -374,6 +379,10 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::DomainSpaceReported(_)
         | Event::DomainKeeperChanged(_)
         | Event::StaleWriteRefused(_)
+        | Event::DomainReservationsChanged(_)
+        | Event::HostRegistrationGranted(_)
+        | Event::HostRegistrationReported(_)
+        | Event::HostEvicted(_)
         | Event::DiskDefined(_)
         | Event::DiskRemoved(_)
         | Event::DiskRecreated(_)

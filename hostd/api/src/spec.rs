@@ -86,7 +86,7 @@ pub struct VmSpecBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub highly_available: Option<bool>,
     /// `lease`, `power`, `storage` or `operator`. Default: `lease` for highly available VMs, otherwise `operator`.
-    /// `storage` is not implemented: if its host becomes unreachable, such a VM waits for an operator.
+    /// `storage` needs all writable disks on block domains that use reservations.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub release: Option<ReleaseClass>,
@@ -221,6 +221,10 @@ pub struct DiskBody {
     /// No backup reads or stores the disk. Needs feature level 13.
     #[serde(default, skip_serializing_if = "is_default")]
     pub no_backup: bool,
+    /// The guest's INQUIRY and persistent reservation commands reach the direct LUN. Needs the bus `scsi` and feature
+    /// level 13.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub passthrough: bool,
     /// Whether the format was specified explicitly. An explicit `raw` is used regardless of the file's content.
     #[serde(skip)]
     pub format_is_said: bool,
@@ -257,6 +261,8 @@ struct DiskJson {
     serial: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     no_backup: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    passthrough: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -281,6 +287,7 @@ impl From<DiskJson> for DiskBody {
             bus: json.bus,
             serial: json.serial,
             no_backup: json.no_backup,
+            passthrough: json.passthrough,
             format_is_said: format.is_some(),
         }
     }
@@ -305,6 +312,7 @@ impl From<DiskBody> for DiskJson {
             bus: body.bus,
             serial: body.serial,
             no_backup: body.no_backup,
+            passthrough: body.passthrough,
         }
     }
 }
@@ -415,6 +423,7 @@ impl From<DiskBody> for Disk {
             bus: body.bus,
             serial: body.serial,
             no_backup: body.no_backup,
+            passthrough: body.passthrough,
         }
     }
 }

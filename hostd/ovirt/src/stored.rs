@@ -67,6 +67,7 @@ impl Location {
         let (name, id) = (call.collection.singular, item.id());
         let (holder, prefix) = match (name, owner(call)) {
             ("vm", _) => (Holder::Vm(id.to_owned()), OWN_PREFIX.to_owned()),
+            ("disk", _) if item["storage_type"] == "lun" => (Holder::Site, site_prefix(name, id)),
             ("disk", _) => (Holder::Disk(id.to_owned()), OWN_PREFIX.to_owned()),
             // The key of a device, unlike its id, is the same in a copy of the VM.
             (_, Some(("vms", vm))) => (Holder::Vm(vm.to_owned()), format!("{OWN_PREFIX}{name}/{}/", item.key())),

@@ -7,7 +7,7 @@ use hostd_node::address_report::disconnected_voters;
 use statemachine::fencing::protection::{
     Protection, ProtectionGap, WATCHDOG_ALARM_PREFIX, remaining_voters, single_voter_warning,
 };
-use statemachine::state::{Liveness, Vm};
+use statemachine::state::{Liveness, ReleaseClass, Vm};
 use statemachine::{HostId, State, fencing};
 
 use crate::member::Member;
@@ -20,26 +20,24 @@ pub(crate) fn current<'a>(member: &Member, state: &'a State, voters: &'a [HostId
     Protection::new(state, voters).without_votes_of(disconnected_voters(member, state))
 }
 
-/// Warnings for one VM. The release class `storage` has a separate warning, which also applies to VMs that are not
-/// highly available.
+/// Warnings for one VM that is highly available, or whose release class suggests so.
 pub(crate) fn warnings(member: &Member, state: &State, vm: &Vm) -> Vec<Message> {
-    if !vm.spec.highly_available {
+    if !vm.spec.highly_available && vm.spec.release_class() != ReleaseClass::Storage {
         return Vec::new();
     }
     let (voters, name) = (member.raft().voters, &vm.name);
     let protection = current(member, state, &voters);
-    let warnings = protection.gaps(vm).into_iter().filter_map(|gap| match gap {
-        ProtectionGap::StorageClass => None,
+    let warnings = protection.gaps(vm).into_iter().map(|gap| match gap {
         ProtectionGap::LocalDisk { disk, host } => {
             let text = format!(
                 "{name} will not restart elsewhere if {host} fails, because disk {disk} is on that host's local \
                  storage; move it to a shared domain with `quorate disk move {disk} DOMAIN`"
             );
-            Some(Message::new("ha-on-local-disk", [("vm", name.clone()), ("disk", disk), ("host", host)], text))
+            Message::new("ha-on-local-disk", [("vm", name.clone()), ("disk", disk), ("host", host)], text)
         }
         gap => {
             let text = format!("VM {name} would not restart after the loss of its host: {gap}");
-            Some(Message::new("ha-unprotected", [("vm", name.clone()), ("why", gap.to_string())], text))
+            Message::new("ha-unprotected", [("vm", name.clone()), ("why", gap.to_string())], text)
         }
     });
     warnings.chain(protection.single_voter().map(single_voter)).collect()

@@ -148,9 +148,14 @@ fn set_storage(metrics: &Metrics, host: &Host, state: &State) {
     metrics.storage_bytes.reset();
     metrics.storage_paths.reset();
     metrics.storage_stale_writes.reset();
+    metrics.storage_registered.reset();
     for (id, domain) in state.domains.iter() {
         let (name, Some(latency)) = (domain.name.as_str(), host.storage.latency(*id)) else { continue };
         metrics.storage_probe_seconds.with_label_values(&[name]).set(latency.as_secs_f64());
+        if state.domain_reservations.contains(id) {
+            let is_registered = state.is_registered(*id, host.member.own()) && state.is_reserved(*id);
+            metrics.storage_registered.with_label_values(&[name]).set(i64::from(is_registered));
+        }
         metrics.storage_stale_writes.with_label_values(&[name]).set(state.facts_of_domain(*id).stale_writes as i64);
         for (kind, bytes) in
             state.domain_space(*id).into_iter().flat_map(|it| [("total", it.total_bytes), ("free", it.free_bytes)])

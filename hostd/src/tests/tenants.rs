@@ -306,6 +306,24 @@ async fn each_permission_opens_only_its_own_routes() {
 }
 
 #[tokio::test]
+async fn a_tenant_reads_only_the_luns_of_its_vms_and_changes_none() {
+    let site = Site(TestHost::first("h1").await);
+    let (ann, none) = (site.user("ann").await, json!({}));
+    for (name, wwid) in [("mine", "36001405aabbccdd"), ("theirs", "36001405aabbccde")] {
+        site.set_up(Method::POST, "/v1/luns", json!({"name": name, "wwid": wwid})).await;
+        let spec = json!({"machine": "q-bios-1", "disks": [{"id": "root", "path": format!("lun:{wwid}")}]});
+        site.set_up(Method::POST, "/v1/vms", json!({"name": name, "spec": spec})).await;
+    }
+    site.grant("ann", "admin", "vm", Some("mine")).await;
+    let (_, luns) = site.call(&ann, "get", "/v1/luns", &none).await;
+    assert_eq!(luns["items"].as_array().unwrap().len(), 1, "{luns}");
+    assert_eq!((&luns["items"][0]["name"], &luns["items"][0]["vms"]), (&json!("mine"), &json!(["mine"])));
+    assert_eq!(site.call(&ann, "get", "/v1/luns/theirs", &none).await.0, StatusCode::NOT_FOUND);
+    assert_eq!(site.call(&ann, "patch", "/v1/luns/mine", &json!({"name": "x"})).await.0, StatusCode::FORBIDDEN);
+    assert_eq!(site.0.get("/v1/luns").await.1["items"].as_array().unwrap().len(), 2);
+}
+
+#[tokio::test]
 async fn a_tenant_reads_only_the_address_sets_of_its_groups_and_no_foreign_dropped_packets() {
     let site = Site(TestHost::first("h1").await);
     let (ann, none) = (site.user("ann").await, json!({}));

@@ -70,6 +70,8 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "get /v1/jobs",
         "get /v1/jobs/{job}",
         "post /v1/jobs/{job}/cancel",
+        "get /v1/luns",
+        "get /v1/luns/{lun}",
         "get /v1/openapi.json",
         "get /v1/pools",
         "get /v1/projects",

@@ -1,5 +1,6 @@
 //! Resolves a direct LUN to a device of this host, and rejects one that a storage domain or the host itself uses.
 
+pub mod login;
 #[cfg(test)]
 mod tests;
 
@@ -35,21 +36,47 @@ pub fn bytes(wwid: &str) -> Option<u64> {
     top_devices(&lun::paths_with_wwid(&System::host(), wwid)).first().map(BlockDevice::bytes)
 }
 
-/// Rejects the LUNs of a new or extended domain if a VM has one of them, whatever name the domain has for it.
+/// The [`bytes`] of each LUN, from one pass over the host's block devices.
+pub fn sizes(wwids: &[&str]) -> Vec<Option<u64>> {
+    if wwids.is_empty() { Vec::new() } else { sizes_on(&System::host(), wwids) }
+}
+
+fn sizes_on(system: &System, wwids: &[&str]) -> Vec<Option<u64>> {
+    let mut paths: BTreeMap<String, Vec<BlockDevice>> = BTreeMap::new();
+    for device in system.devices() {
+        if let Some(wwid) = device.wwid() {
+            paths.entry(wwid.to_ascii_lowercase()).or_default().push(device);
+        }
+    }
+    let paths_of = |wwid: &str| paths.get(&wwid.to_ascii_lowercase());
+    let size = |wwid: &&str| {
+        let found = paths_of(wwid).or_else(|| paths_of(&lun::linked_wwid(system, wwid)?))?;
+        top_devices(found).first().map(BlockDevice::bytes)
+    };
+    wwids.iter().map(size).collect()
+}
+
+/// Rejects the LUNs of a new or extended domain if one is registered or a VM has it, under any name.
 pub fn check_not_attached(state: &State, medium: &Medium) -> Result {
     let Medium::Devices(devices) = medium else { return Ok(()) };
-    check_devices(&System::host(), state.direct_luns().map(|(wwid, vm)| (wwid, vm.name.as_str())), devices)
+    let system = System::host();
+    check_devices(&system, state.direct_luns().map(|(wwid, vm)| (wwid, vm.name.as_str())), devices)?;
+    let registered = state.luns.values().map(|lun| (lun.wwid.as_str(), lun.name.as_str()));
+    find_lun(&system, registered, devices).map_or(Ok(()), |(wwid, name)| reject(reasons::lun_registered(&wwid, &name)))
 }
 
 fn check_devices<'a>(system: &System, luns: impl Iterator<Item = (&'a str, &'a str)>, nodes: &[PathBuf]) -> Result {
+    find_lun(system, luns, nodes).map_or(Ok(()), |(wwid, vm)| reject(reasons::lun_of_vm(&wwid, &vm)))
+}
+
+/// The first pair of a WWID and a name whose LUN is one of `nodes`.
+fn find_lun<'a>(
+    system: &System,
+    mut luns: impl Iterator<Item = (&'a str, &'a str)>,
+    nodes: &[PathBuf],
+) -> Option<(&'a str, &'a str)> {
     let paths: Vec<_> = nodes.iter().filter_map(|node| system.device_at(node)).flat_map(|it| it.paths()).collect();
-    for (wwid, vm) in luns {
-        let has_wwid = lun::wwid_matcher(system, wwid);
-        if paths.iter().any(has_wwid) {
-            return reject(reasons::lun_of_vm(&wwid, &vm));
-        }
-    }
-    Ok(())
+    luns.find(|(wwid, _)| paths.iter().any(lun::wwid_matcher(system, wwid)))
 }
 
 fn resolve(system: &System, state: &State, wwid: &str, access: Access) -> Result<PathBuf> {

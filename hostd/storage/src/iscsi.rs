@@ -104,7 +104,7 @@ pub(crate) fn log_in(system: &System, target: &Iscsi, password: &dyn Fn() -> Res
 /// iscsid reconnects a broken session with the password of its first login, some versions forever. Only a new session
 /// uses a changed one. Errors are ignored: the session stays broken, which is reported as a missing path, and the next probe retries.
 ///
-/// `passwords` returns those of all domains with this target and user, because they share its sessions.
+/// `passwords` returns those of all domains and LUNs with this target and user, because they share its sessions.
 pub fn end_sessions_with_old_password(target: &Iscsi, passwords: &dyn Fn() -> Result<Vec<String>>) {
     end_stale_sessions(&System::host(), target, passwords);
 }

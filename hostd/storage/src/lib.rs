@@ -14,6 +14,8 @@
 //! - [`staged`]: the volume that receives an upload. [`plain_qcow2`]: whether an uploaded qcow2 needs no conversion.
 //! - [`reserve`]: the space that jobs leave to running guests. [`rollback`]: detects a log that is older than a domain.
 //! - [`mirror`]: copies the volumes of a running guest to another host.
+//! - [`reservation`]: evicts hosts from a block domain, with the commands of [`scsi`].
+//! - [`passthrough`]: the SCSI commands that a guest sends to its direct LUN.
 //! - [`thin`]: how far ahead of its guest a thin volume is extended.
 //! - [`import`]: imports existing Quorate and [`ovirt`] domains. [`lvm`] reads volume groups, [`volume_group`] creates
 //!   them.
@@ -41,14 +43,17 @@ pub mod metadata;
 pub mod mirror;
 mod nfs;
 pub mod ovirt;
+pub mod passthrough;
 mod plain_qcow2;
 mod program;
 pub mod qcow2_export;
 mod qemu_img;
 pub mod recorded;
 mod repository;
+pub mod reservation;
 pub mod reserve;
 pub mod rollback;
+mod scsi;
 pub mod staged;
 pub mod store;
 mod system;

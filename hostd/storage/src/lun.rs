@@ -52,7 +52,7 @@ impl BlockDevice {
     }
 
     /// In multipath's notation, which has the designator's type where the kernel has its name.
-    fn wwid(&self) -> Option<String> {
+    pub(crate) fn wwid(&self) -> Option<String> {
         let wwid = self.attribute("device/wwid");
         let (kind, designator) = wwid.split_once('.')?;
         let kind = ["t10", "eui", "naa"].iter().position(|name| *name == kind)? + 1;
@@ -72,11 +72,14 @@ pub(crate) fn prefer_map(system: &System, path: &Path) -> PathBuf {
     map.map_or_else(|| path.to_owned(), |map| map.stable_node(system))
 }
 
+/// The kernel's WWID of the device that udev links as `wwid`. The two prefer different designators on some arrays.
+pub(crate) fn linked_wwid(system: &System, wwid: &str) -> Option<String> {
+    system.device_at(&system.path(&format!("dev/disk/by-id/scsi-{wwid}")))?.paths().first()?.wwid()
+}
+
 /// Returns a test for the paths to a LUN.
 pub(crate) fn wwid_matcher<'a>(system: &System, wwid: &'a str) -> impl Fn(&BlockDevice) -> bool + use<'a> {
-    // udev and the kernel prefer different designators on some arrays, so the link is a second way to the LUN.
-    let linked = system.device_at(&system.path(&format!("dev/disk/by-id/scsi-{wwid}")));
-    let alias = linked.and_then(|device| device.paths().first()?.wwid());
+    let alias = linked_wwid(system, wwid);
     move |disk| disk.wwid().is_some_and(|it| it.eq_ignore_ascii_case(wwid) || Some(it) == alias)
 }
 

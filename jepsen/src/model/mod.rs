@@ -5,6 +5,7 @@
 //! `statemachine::decide` and `hostd_node::grants`.
 
 pub mod claims;
+pub mod eviction;
 pub mod migration;
 pub mod permits;
 pub mod profiles;
@@ -18,6 +19,7 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 use self::claims::ClaimRule;
+use self::eviction::EvictionRule;
 use self::migration::Migration;
 use self::permits::{Permits, World};
 use self::profiles::ProfileRule;
@@ -189,6 +191,7 @@ pub fn run(args: &ModelArgs) -> anyhow::Result<bool> {
     };
     Rule::ALL.iter().for_each(|rule| add_row(rule.hazard(), rule, &|holds| rule.try_all(holds)));
     ClaimRule::ALL.iter().for_each(|rule| add_row("two sites", rule, &|holds| rule.check(holds)));
+    EvictionRule::ALL.iter().for_each(|rule| add_row("late registration", rule, &|holds| rule.check(holds)));
     // These rules share one model, so one check with all of them is enough.
     let all = ProfileRule::ALL[0].check(true);
     for rule in ProfileRule::ALL {

@@ -41,6 +41,18 @@ fn every_rule_of_failover_profiles_is_needed_and_together_they_are_enough() {
 }
 
 #[test]
+fn every_rule_of_evictions_is_needed_and_together_they_are_enough() {
+    let rules = jepsen::model::eviction::EvictionRule::ALL;
+    assert_eq!(rules[0].check(true).broken, None);
+    for rule in rules {
+        assert!(
+            rule.check(false).broken.is_some_and(|(_, steps)| !steps.is_empty()),
+            "nothing breaks without {rule:?}"
+        );
+    }
+}
+
+#[test]
 fn a_seed_repeats_itself_and_another_differs() {
     let first = run(1, &Options::default());
     assert_eq!(first.violation, None);

@@ -29,6 +29,7 @@ import { usersInEnglish } from "./users-en.ts";
 import { objectsInEnglish } from "./objects-en.ts";
 import { projectsInEnglish } from "./projects-en.ts";
 import { hostDevicesInEnglish } from "./host-devices-en.ts";
+import { directLunsInEnglish } from "./luns-en.ts";
 import { inventoryInEnglish } from "./inventory-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
 import { vmsInEnglish } from "./vms-en.ts";
@@ -406,6 +407,7 @@ export const en = {
   objects: objectsInEnglish,
   projects: projectsInEnglish,
   hostDevices: hostDevicesInEnglish,
+  directLuns: directLunsInEnglish,
   inventory: inventoryInEnglish,
   transfer: transferInEnglish,
   domains: domainsInEnglish,

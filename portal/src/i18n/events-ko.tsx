@@ -527,6 +527,8 @@ export const eventsInKorean: Record<string, Sentence> = {
   JobOwnerRecorded: ({ text, nameOf }) => `${text("user")} 사용자가 ${named(nameOf("job"), "작업")} 요청`,
   DomainDefined: ({ text, isNew }) => `${text("definition.name")} 스토리지 도메인 ${saved(isNew)}`,
   DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,
+  LunDefined: ({ text, isNew }) => `${text("definition.name")} LUN ${saved(isNew)}`,
+  LunRemoved: ({ text }) => `${text("name")} LUN 삭제`,
   DomainObserved: ({ host, text }) => (
     <>
       {host} 호스트에서 {text("name")} 스토리지 도메인 접근 {text("trouble") ? "불가" : "가능"}
@@ -535,6 +537,23 @@ export const eventsInKorean: Record<string, Sentence> = {
   ),
   DomainSpaceReported: ({ text }) => `${text("name")} 스토리지 도메인의 여유 공간 ${LEVELS[text("level")] ?? text("level")}`,
   DomainKeeperChanged: ({ host }) => <>{host} 호스트가 스토리지 도메인의 메타데이터 소유자로 지정됨</>,
+  DomainReservationsChanged: ({ text }) =>
+    `${text("name")} 스토리지 도메인의 예약 ${text("is_enabled") === "true" ? "사용" : "사용 안 함"}`,
+  HostRegistrationGranted: ({ host, text }) => (
+    <>
+      {host} 호스트의 {text("name")} 스토리지 도메인 등록 변경 허가
+    </>
+  ),
+  HostRegistrationReported: ({ host, text }) => (
+    <>
+      {host} 호스트의 {text("name")} 스토리지 도메인 등록 {text("status.failed.why") ? `실패: ${text("status.failed.why")}` : "상태 보고"}
+    </>
+  ),
+  HostEvicted: ({ host, text }) => (
+    <>
+      {host} 호스트를 {text("name")} 스토리지 도메인에서 축출
+    </>
+  ),
   StaleWriteRefused: ({ host }) => <>{host} 호스트의 만료된 쓰기 거부</>,
   DiskDefined: ({ text, isNew }) => `${text("definition.name")} 디스크 ${saved(isNew)}`,
   DiskRemoved: ({ text }) => `${text("name")} 디스크 삭제`,

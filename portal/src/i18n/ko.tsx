@@ -31,6 +31,7 @@ import { usersInKorean } from "./users-ko.ts";
 import { objectsInKorean } from "./objects-ko.ts";
 import { projectsInKorean } from "./projects-ko.ts";
 import { hostDevicesInKorean } from "./host-devices-ko.ts";
+import { directLunsInKorean } from "./luns-ko.ts";
 import { inventoryInKorean } from "./inventory-ko.ts";
 import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
 import { vmsInKorean } from "./vms-ko.ts";
@@ -368,6 +369,7 @@ export const ko: Catalog = {
   objects: objectsInKorean,
   projects: projectsInKorean,
   hostDevices: hostDevicesInKorean,
+  directLuns: directLunsInKorean,
   inventory: inventoryInKorean,
   transfer: transferInKorean,
   domains: domainsInKorean,

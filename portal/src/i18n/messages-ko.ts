@@ -37,8 +37,6 @@ export const messagesInKorean: MessageCatalog = {
     `${host} 호스트에 장애가 나도 다음 고가용성 가상 머신은 다시 시작되지 않습니다: ${vms}${detail(why)}.`,
   "single-voter": ({ host }) =>
     `${host} 호스트가 유일한 투표 호스트입니다. 이 호스트가 꺼져 있는 동안 게스트는 다시 시작되지 않고, 모든 호스트에서 리스가 있는 고가용성 게스트가 일시 정지됩니다. 세 번째 호스트나 감시 호스트를 추가하십시오: \`quorate join --witness\``,
-  "release-storage-not-implemented": ({ vm }) =>
-    `storage 해제 방식은 구현되지 않았습니다. 호스트에 장애가 나면 ${vm} 가상 머신에는 수동 펜싱이 필요합니다. 자동으로 복구하려면 다음을 실행한 뒤 껐다 켜십시오: \`quorate vm set ${vm} --ha true --release lease\``,
   "vm-start-blocked": ({ vm, why }) => `${vm} 가상 머신을 아직 시작할 수 없습니다${detail(why)}.`,
   "vm-waits": ({ vm, why }) => `${vm} 가상 머신이 호스트를 기다립니다${detail(why)}. 가능해지면 자동으로 시작합니다.`,
   "vm-host-silent": ({ host }) =>
@@ -152,6 +150,10 @@ export const messagesInKorean: MessageCatalog = {
     `${storage} 스토리지 도메인의 메타데이터가 최신 상태가 아니어서 도메인을 가져올 때 최근 변경 사항이 누락됩니다${detail(why)}.`,
   "storage-paths": ({ storage, host, active, expected }) =>
     `${host} 호스트가 ${storage} 스토리지 도메인의 경로 ${expected}개 중 ${active}개만 사용합니다. 그 호스트에서 multipathd가 실행 중인지 확인하십시오: \`multipath -ll\``,
+  "storage-registration-failed": ({ storage, host, why }) =>
+    `${host} 호스트가 ${storage} 스토리지 도메인에 키를 등록할 수 없습니다${detail(why)}. 확인: \`quorate storage reservations ${storage}\``,
+  "storage-eviction-failed": ({ storage, host, why }) =>
+    `${host} 호스트를 ${storage} 스토리지 도메인에서 축출할 수 없습니다${detail(why)}. 호스트가 꺼져 있다면 다음을 실행하십시오: \`quorate host fence ${host} --confirm-off\``,
   "storage-queueing": ({ storage, map }) =>
     `이 호스트에서 ${storage} 스토리지 도메인의 멀티패스 맵 ${map}이(가) I/O를 무기한 대기시키므로 장애 조치 후 디스크가 손상될 수 있습니다. /etc/multipath/conf.d에 \`no_path_retry 4\`를 설정하십시오`,
   "vm-waits-for-spm": ({ vm }) =>

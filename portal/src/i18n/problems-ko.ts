@@ -23,6 +23,7 @@ const NOUNS: Readonly<Record<string, string>> = {
   Repository: "저장소",
   BackupSchedule: "백업 일정",
   DeviceMapping: "장치 매핑",
+  Lun: "LUN",
   BackupTask: "백업 작업",
   AffinityGroup: "선호도 그룹",
 };

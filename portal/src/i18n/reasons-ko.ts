@@ -674,6 +674,16 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "lun-not-shared": "LUN {wwid}: {vm} 가상 머신에 연결되어 있습니다. 그 가상 머신에서 분리하거나 양쪽 모두 `shareable`로 지정하십시오",
   "lun-of-domain": "LUN {wwid}: {domain} 스토리지 도메인에 속합니다. 다른 LUN을 지정하십시오",
   "lun-of-vm": "LUN {wwid}: {vm} 가상 머신에 연결되어 있습니다. 먼저 분리하거나 다른 LUN을 지정하십시오",
+  "chap-user-differs-from-domain":
+    "{domain} 스토리지 도메인이 같은 대상과 포털을 다른 CHAP 설정으로 사용합니다. 같은 사용자를 지정하십시오",
+  "chap-user-differs-from-lun":
+    "LUN {lun}: 같은 대상과 포털을 다른 CHAP 설정으로 사용합니다. 같은 사용자를 지정하거나 그 LUN을 변경하십시오",
+  "lun-chap-incomplete": "사용자와 암호가 모두 필요합니다. 둘 다 지정하거나 둘 다 생략하십시오",
+  "lun-id-in-use": "다른 디스크나 LUN이 사용하는 ID입니다. 다른 ID를 지정하거나 생략하십시오",
+  "lun-in-use": "{vm} 가상 머신에 연결되어 있습니다. 먼저 분리하십시오",
+  "lun-registered": "LUN {wwid}: {name} 이름으로 등록되어 있습니다. 등록을 삭제하거나 다른 LUN을 지정하십시오; `quorate lun delete {name}`",
+  "lun-unregistered": "LUN {wwid}: 가상 머신에 연결되어 있지만 등록되지 않았습니다. 등록하거나 분리하십시오; `quorate lun create`",
+  "lun-wwid-invalid": "WWID 형식이 아닙니다. `multipath -ll` 출력의 WWID를 지정하십시오",
   "memory-snapshot-in-run-once": "메모리 스냅샷을 복원하면 한 번 실행 설정이 영구 적용됩니다. 메모리 없이 생성하십시오",
   "memory-snapshot-vm-not-running": "메모리 스냅샷은 정의된 디스크로 실행 중인 게스트에서만 가능합니다; `quorate vm start {vm}`",
   "migration-layers-not-copyable":
@@ -851,7 +861,28 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "spm-ineligible": "SPM은 실행 중이고 유지 보수 중이 아니며 SPM 우선순위가 0 이상이어야 합니다",
   "spm-outside-data-center": "SPM은 해당 데이터 센터의 호스트여야 합니다",
   "spm-priority-out-of-range": "-1(사용 안 함) 또는 0에서 10 사이여야 합니다",
-  "storage-release-not-implemented": "storage 해제 방식은 구현되지 않아 다음은 자동으로 복구되지 않습니다: {vms}",
+  "domain-not-reserved": "호스트가 아직 {domain} 스토리지 도메인의 LUN을 예약하지 않았습니다",
+  "evicted-host-may-run":
+    "스토리지에서 축출되었으며 아직 게스트를 실행 중일 수 있습니다. 호스트를 복구하거나, 꺼져 있다면 다음을 실행하십시오: `quorate host fence {host} --confirm-off`",
+  "failover-by-eviction": "다른 호스트가 이 호스트를 스토리지에서 축출하여 다음을 해제합니다: {guests}",
+  "host-evicted": "{domain} 스토리지 도메인에서 축출된 뒤 다시 등록하지 않았습니다",
+  "host-is-registering": "호스트가 {domain} 스토리지 도메인에 등록을 마치지 않았습니다",
+  "host-not-registered": "아직 {domain} 스토리지 도메인에 키를 등록하지 않았습니다",
+  "no-evictor": "{domain} 스토리지 도메인에 등록된 다른 호스트가 없습니다",
+  "no-failover-by-eviction": "다음은 자동으로 복구되지 않습니다: {vms} ({why})",
+  "registration-failed": "{domain} 스토리지 도메인에 키를 등록할 수 없습니다: {why}",
+  "reservation-waits-for-host": "예약이 {host} 호스트를 기다립니다: {why}",
+  "reservations-being-cleared": "{host} 호스트가 이전 예약을 지우는 중입니다. 다시 시도하거나, 연결할 수 없다면 그 호스트를 펜싱하십시오",
+  "reservations-hold-host":
+    "예약이 축출된 {host} 호스트의 쓰기를 막고 있습니다. 호스트를 복구하거나, 꺼져 있다면 다음을 실행하십시오: `quorate host fence {host} --confirm-off`",
+  "reservations-need-attached-domain": "예약에는 연결된 도메인이 필요합니다. 먼저 활성화하십시오",
+  "reservations-need-luns": "예약에는 iSCSI 또는 파이버 채널 LUN의 도메인이 필요합니다",
+  "reservations-off":
+    "{domain} 스토리지 도메인은 예약을 사용하지 않습니다. 다음을 실행하십시오: `quorate storage set {domain} --reservations true`",
+  "reservations-prevent-detach":
+    "LUN이 예약된 채로 남습니다. 먼저 다음을 실행하십시오: `quorate storage set {domain} --reservations false`",
+  "storage-release-needs-luns":
+    "`storage` 해제 방식은 쓰기 가능한 디스크가 모두 iSCSI 또는 파이버 채널 도메인에 있어야 합니다. 디스크를 옮기거나 `--release lease` 옵션을 사용하십시오",
   "test-fence-device": "호스트가 켜져 있을 때 실행하십시오: `quorate fence-device test {host}`",
   "too-many-fence-devices": "펜스 장치는 호스트당 최대 {max}개입니다",
   "too-many-hosts": "이 릴리스에서 사이트당 호스트는 최대 {max}개입니다",
@@ -918,6 +949,13 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "vf-profile-filter": "{profile} 프로필은 VF를 사용하므로 트렁크 없이 `mac` 필터만 지원합니다. 다른 프로필을 생성하십시오",
   "vf-vlan-in-use": "실행 중인 게스트의 VF는 VLAN을 변경할 수 없습니다; `quorate vm stop {vm}`",
   "vfs-disabled": "VF가 없습니다. 먼저 생성하십시오; `quorate host set-vfs`",
+  // SCSI passthrough.
+  "evacuation-passthrough": "{disk} 패스스루 디스크로 인해 마이그레이션 불가; `quorate vm set {vm} --eviction migrate-or-restart`",
+  "passthrough-blocks-migration": "{disk} 패스스루 디스크의 예약은 호스트에 속합니다. 종료 후 다른 호스트에서 시작하십시오",
+  "passthrough-blocks-saving": "{disk} 패스스루 디스크의 예약은 게스트 메모리와 함께 저장할 수 없습니다. 먼저 디스크를 분리하십시오",
+  "passthrough-invalid": "{disk} 패스스루 디스크는 `bus=scsi`인 직접 LUN이어야 하며 `ro`, `block-size=4096` 옵션은 사용할 수 없습니다",
+  "passthrough-lun-on-host": "LUN {wwid} 사용 중인 다른 가상 머신이 있어 패스스루 디스크의 예약을 공유하게 됨",
+  "passthrough-needs-site-admin": "SCSI 패스스루를 사용하려면 사이트의 admin 역할이 필요합니다",
   // Clusters, affinity and scheduling.
   "affinity-conflict": "{first}, {second}에 반선호도({apart} 그룹)와 선호도({together} 그룹)를 함께 적용할 수 없습니다",
   "affinity-excludes-host": "{group} 그룹이 이 호스트를 제외함",

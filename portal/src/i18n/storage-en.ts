@@ -18,6 +18,13 @@ export const storageInEnglish = {
   iscsiLunsMean: "LUN numbers or WWIDs, separated by commas. Each LUN must be empty.",
   portals: "Portals",
   portalsMean: "IP addresses, separated by commas. The default port is 3260.",
+  reservations: "Reservations",
+  useReservations: "Use SCSI-3 persistent reservations",
+  reservationsHelp:
+    "Only registered hosts can write to the LUNs, and they evict an unreachable one. VMs with the release class storage need this.",
+  isReserved: "The LUNs are reserved.",
+  isNotReserved: "The LUNs are not reserved until every host is registered.",
+  registration: (status: string) => status,
   setPortals: "Edit portals",
   target: "Target",
   chapUser: "CHAP user (optional)",

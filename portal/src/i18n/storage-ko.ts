@@ -17,6 +17,14 @@ const STATUSES: Record<string, string> = {
   failed: "실패",
 };
 
+const REGISTRATIONS: Record<string, string> = {
+  unregistered: "등록되지 않음",
+  registering: "등록 중",
+  registered: "등록됨",
+  failed: "실패",
+  evicted: "축출됨",
+};
+
 export const storageInKorean: typeof storageInEnglish = {
   title: "스토리지",
   domains: "스토리지 도메인",
@@ -33,6 +41,12 @@ export const storageInKorean: typeof storageInEnglish = {
   iscsiLunsMean: "LUN 번호 또는 WWID를 쉼표로 구분해 입력합니다. 각 LUN은 비어 있어야 합니다.",
   portals: "포털",
   portalsMean: "IP 주소를 쉼표로 구분해 입력합니다. 기본 포트는 3260입니다.",
+  reservations: "예약",
+  useReservations: "SCSI-3 영구 예약 사용",
+  reservationsHelp: "등록된 호스트만 LUN에 쓸 수 있으며, 연결할 수 없는 호스트는 축출됩니다. 해제 방식이 storage인 가상 머신에 필요합니다.",
+  isReserved: "LUN이 예약되었습니다.",
+  isNotReserved: "모든 호스트가 등록되어야 LUN이 예약됩니다.",
+  registration: (status) => REGISTRATIONS[status] ?? status,
   setPortals: "포털 편집",
   target: "대상",
   chapUser: "CHAP 사용자(선택 사항)",

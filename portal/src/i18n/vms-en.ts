@@ -212,6 +212,7 @@ const vmDisks = {
   chain: "Backing chain",
   readOnly: "Read-only",
   discard: "Return discarded space to the storage",
+  passthrough: "SCSI passthrough",
   onError: "On I/O error",
   errorPolicies: {
     stop: "Pause and retry",

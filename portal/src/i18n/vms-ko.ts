@@ -211,6 +211,7 @@ const vmDisks: Catalogs["vmDisks"] = {
   chain: "백킹 체인",
   readOnly: "읽기 전용",
   discard: "해제된 공간을 스토리지에 반환",
+  passthrough: "SCSI 패스스루",
   onError: "I/O 오류 시 동작",
   errorPolicies: {
     stop: "일시 정지 후 재시도",

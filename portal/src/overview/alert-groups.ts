@@ -35,6 +35,8 @@ const CRITICAL = new Set([
   "overlay-unreachable",
   "site-certificate-expired",
   "storage-queueing",
+  "storage-registration-failed",
+  "storage-eviction-failed",
   "storage-unreached",
   "storage-volume-missing",
   "vm-ends-again",

@@ -11,6 +11,7 @@ import { CreateDisk } from "../storage/disk-dialogs.tsx";
 import { DiskTable } from "../storage/disks.tsx";
 import { DomainTable } from "../storage/domains.tsx";
 import { Jobs } from "../storage/jobs.tsx";
+import { LunTable } from "../storage/luns.tsx";
 import { CreateDomainDialog, ImportDomainDialog } from "../storage/new-domain.tsx";
 import { TemplateTable } from "../storage/templates.tsx";
 import { UploadDialog } from "../storage/upload.tsx";
@@ -29,6 +30,7 @@ function PageWithJobs({ children, ...props }: ComponentProps<typeof Page>) {
 
 export function DomainsPage() {
   const catalog = useCatalog();
+  const seesSite = useSeesSite();
   const actions = (
     <>
       <DialogButton variant="secondary" text={catalog.domains.import} dialog={(props) => <ImportDomainDialog {...props} />} />
@@ -38,6 +40,7 @@ export function DomainsPage() {
   return (
     <PageWithJobs title={catalog.storage.domains} actions={actions}>
       <DomainTable />
+      {seesSite && <LunTable />}
     </PageWithJobs>
   );
 }

@@ -64,12 +64,14 @@ function WithDisk({ path, Dialog, ...props }: DialogBaseProps & { path: string; 
   );
 }
 
-type DeviceDraft = Record<"bus" | "onError" | "iops" | "bandwidth" | "serial", string> & Record<"isReadOnly" | "discards", boolean>;
+type DeviceDraft = Record<"bus" | "onError" | "iops" | "bandwidth" | "serial", string> &
+  Record<"isReadOnly" | "discards" | "isPassthrough", boolean>;
 
-const deviceDraft = ({ bus, read_only, discard, on_error, rate_limit, serial }: DiskDevice): DeviceDraft => ({
+const deviceDraft = ({ bus, read_only, discard, on_error, rate_limit, serial, passthrough }: DiskDevice): DeviceDraft => ({
   bus: bus ?? "virtio",
   isReadOnly: read_only === true,
   discards: discard !== "ignore",
+  isPassthrough: passthrough === true,
   onError: on_error ?? "stop",
   iops: String(rate_limit?.iops ?? ""),
   bandwidth: rate_limit?.bytes_per_second ? String(Math.ceil(rate_limit.bytes_per_second / MIB_BYTES)) : "",
@@ -93,6 +95,8 @@ function editedDevice(device: DiskDevice, draft: DeviceDraft): object {
     on_error: draft.onError,
     rate_limit: iops === null && mib === null ? null : limit,
     serial: draft.serial === "" ? null : draft.serial,
+    // Omitted if false, because a host of an earlier release rejects the field.
+    passthrough: draft.isPassthrough || undefined,
   };
 }
 
@@ -115,6 +119,7 @@ function EditDevice({ vm, device, ...props }: DialogBaseProps & { vm: VmDetails;
           <BusField form={form} />
           <Check form={form} name="isReadOnly" label={texts.readOnly} />
           <Check form={form} name="discards" label={texts.discard} />
+          {device.path.startsWith("lun:") && <Check form={form} name="isPassthrough" label={texts.passthrough} />}
           <Select form={form} name="onError" label={texts.onError} of={Object.entries(texts.errorPolicies)} />
           <div className="side-by-side">
             <Text form={form} name="iops" label={texts.iops} />

@@ -30,8 +30,14 @@ export function VmDisks({ view, may }: { view: VmDetails; may: Availability | un
     ...disks.map((disk) => ({ id: disk.id, path: disk.path, disk })),
     ...cdroms.map((path, drive) => ({ id: `cd-rom ${drive + 1}`, path, disk: null, drive })),
   ];
-  const optionsOf = ({ path, format, read_only, shareable, serial }: DiskDevice) =>
-    [!isStored(path) && format, read_only && catalog.readOnly, shareable && catalog.shared, serial && catalog.diskSerial(serial)]
+  const optionsOf = ({ path, format, read_only, shareable, serial, passthrough }: DiskDevice) =>
+    [
+      !isStored(path) && format,
+      read_only && catalog.readOnly,
+      shareable && catalog.shared,
+      passthrough && catalog.vmDisks.passthrough,
+      serial && catalog.diskSerial(serial),
+    ]
       .filter(Boolean)
       .join(", ");
   const buttons = (

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{Command, VmSpecChange};
-use crate::ids::{HostId, Seq, VmId};
+use crate::ids::{Epoch, HostId, Seq, VmId};
 use crate::state::Sealed;
+use crate::storage::reservation::RegistrationStatus;
 use crate::storage::{
     Allocation, BlockLayout, DiskId, DomainId, DomainPhase, DomainPlace, DomainRecord, Image, JobId, Outcome,
     OverwriteMode, Progress, SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool, VolumeId,
@@ -188,6 +189,11 @@ pub enum StorageCommand {
     DiskRemoveWithSnapshots {
         disk: DiskId,
     },
+    /// Turns the persistent reservations of a block domain on or off. Level 13.
+    DomainSetReservations {
+        domain: DomainId,
+        is_enabled: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -237,6 +243,32 @@ pub enum StorageReport {
     Synchronized {
         token: Seq,
     },
+    /// Level 13.
+    Reservation {
+        domain: DomainId,
+        report: ReservationReport,
+    },
+}
+
+/// Everything on a host that would write once it is registered.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostWriters {
+    pub epochs: Vec<Epoch>,
+    /// The guests that are being migrated to the host or resumed there, and so have no epoch yet.
+    pub incoming: Vec<VmId>,
+    /// The host is locked out of a LUN, and has a write to it in flight.
+    pub has_pending_write: bool,
+}
+
+/// `since` is the seq at which the domain's reservations were turned on.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum ReservationReport {
+    /// Requests permission to register, or without `since` to clear the LUNs.
+    RequestGrant { since: Option<Seq>, writers: HostWriters },
+    /// With `grant`, the host has stopped acting on that grant. Without `status`, it has nothing to report.
+    Status { grant: Option<Seq>, status: Option<RegistrationStatus> },
+    /// Since `host` became unreachable at `lost_at`, its key was found absent from `luns` reserved LUNs.
+    Preempted { host: HostId, lost_at: Seq, since: Seq, luns: u32 },
 }
 
 /// A change to a storage domain. `None` leaves a field unchanged.

@@ -88,7 +88,8 @@ command_table! {
     HostSuspect { host }: level 1, role Leader => host::suspect(context, *host);
     HostLost { host }: level 1, role Leader => host::lost(context, *host);
     HostRecover { host }: level 1, role Leader => host::recover(context, *host);
-    HostFence { host, lost_at, evidence }: level 5, role Leader => fencing::fence(context, *host, *lost_at, *evidence);
+    HostFence { host, lost_at, evidence }: level 5 max(evidence.feature_level()), role Leader
+        => fencing::fence(context, *host, *lost_at, *evidence);
     HostConfirmOff { host }: level 5, role Admin => fencing::confirm_off(context, *host);
     FencingSwitch { armed }: level 5, role Admin => fencing::switch(context, *armed);
     ReportWatchdog { host, disarmed_at, is_suspended }: level 12, role Host(*host)
@@ -228,6 +229,7 @@ command_table! {
     ..Storage => storage::dispatch;
     ..Backup => storage::backup::dispatch;
     ..VmImport => super::vm_import::dispatch;
+    ..Lun => storage::registered_lun::dispatch;
 }
 
 command_table! {

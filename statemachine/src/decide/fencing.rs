@@ -14,7 +14,7 @@ use crate::rejection::Rejection;
 use crate::state::{ExitReason, FailoverConfirmation, FailoverProfile, Liveness, Permit};
 
 /// The most events that the exit of one guest produces.
-const EVENTS_PER_GUEST: usize = 5;
+pub(super) const EVENTS_PER_GUEST: usize = 5;
 
 /// Submitted by the leader, which has the evidence. Recorded evidence stays valid, so repeating the command releases
 /// the guests that did not fit into the previous batch.

@@ -232,6 +232,12 @@ pub(super) fn remove(context: &Context<'_>, host: HostId) -> Result<Decided, Rej
     if context.state.data_centers.values().any(|dc| dc.spm.is_some_and(|spm| spm.host == host)) {
         return reject(reasons::HOST_STILL_SPM.to_owned());
     }
+    // The record of the eviction is what keeps the domain's reservation on.
+    let is_evicted =
+        context.state.domains.iter().any(|(id, _)| crate::fencing::eviction::is_evicted(context.state, host, *id));
+    if is_evicted && !context.state.is_known_off(host) {
+        return reject(reasons::evicted_host_may_run(&known.name));
+    }
     let removed = super::storage::forget_host(context, host)?.into_iter().chain([HostRemoved { host }.into()]);
     Ok(Decided::many(removed.chain(session::revoke_sessions_of(context, SignedInBy::Root(host))).collect()))
 }

@@ -28,6 +28,7 @@ use crate::state::{
     AbortReason, AdministrativeState, CpuModel, Desired, GuestStatus, Liveness, Migration, MigrationPolicy,
     MigrationProgress, State, Vm,
 };
+use crate::storage::passthrough::held_passthrough_disk;
 
 pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
@@ -40,6 +41,9 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
     };
     if known.granted_spec.as_ref().is_some_and(|spec| spec.cpu.model == CpuModel::HostNested) {
         return Err(wrong_state(known, reasons::MIGRATION_NESTED));
+    }
+    if let Some(disk) = held_passthrough_disk(known) {
+        return Err(wrong_state(known, reasons::passthrough_blocks_migration(&disk)));
     }
     if let Some(device) = context.state.held_host_device(known) {
         return Err(wrong_state(known, reasons::host_device_blocks_migration(&device)));

@@ -125,6 +125,7 @@ fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
     network::addresses::reconcile(&context, &mut decided.events)?;
     network::topology::check(&context, &decided.events)?;
     storage::direct_lun::check_events(&context, &decided.events)?;
+    storage::passthrough::check_events(&context, &decided.events)?;
     host_device::check::result(&context, &decided.events)?;
     storage::backup::standby::check_events(&context, &decided.events)?;
     vm_import::check_events(&context, &decided.events)?;

@@ -37,6 +37,7 @@ pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Checked {
             Event::RepositoryRemoved(e) => deleted(Target::Repository(&e.name)),
             Event::CustomRoleRemoved(e) => deleted(Target::CustomRole(&e.name)),
             Event::DeviceMappingRemoved(e) => deleted(Target::DeviceMapping(&e.name)),
+            Event::LunRemoved(e) => deleted(Target::Lun(e.lun)),
             // A recovery removes hosts that are already lost.
             Event::HostRemoved(e) if !matches!(context.request.command, Command::SiteRecover { .. }) => {
                 deleted(Target::Host(e.host))
@@ -217,6 +218,7 @@ fn rejection(state: &State, subject: Target<'_>, why: String) -> Rejection {
         Target::Project(_) => EntityKind::Project,
         Target::Pool(_) => EntityKind::Pool,
         Target::DeviceMapping(_) => EntityKind::DeviceMapping,
+        Target::Lun(_) => EntityKind::Lun,
         Target::Repository(_) => EntityKind::Repository,
     };
     Rejection::StorageState { noun, name, why }

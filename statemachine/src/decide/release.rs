@@ -15,9 +15,11 @@ impl Context<'_> {
         let VmObservedExit { vm, epoch, host, reason, .. } = end;
         let (aborted, stopped) = match evidence {
             ReleaseEvidence::Host => (AbortReason::GuestEnded, StopMode::Shutdown),
-            ReleaseEvidence::BootId | ReleaseEvidence::Operator | ReleaseEvidence::Lease | ReleaseEvidence::Power => {
-                (AbortReason::SourceLost, StopMode::PowerOff)
-            }
+            ReleaseEvidence::BootId
+            | ReleaseEvidence::Operator
+            | ReleaseEvidence::Lease
+            | ReleaseEvidence::Power
+            | ReleaseEvidence::Storage => (AbortReason::SourceLost, StopMode::PowerOff),
         };
         let mut events: Vec<Event> = Vec::new();
         events.extend(migration::abort(self.state, vm, aborted));

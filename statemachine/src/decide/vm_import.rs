@@ -216,8 +216,12 @@ fn held_vms(state: &State) -> impl Iterator<Item = (VmId, &Vm)> {
     held.filter_map(|(vm, _)| Some((*vm, state.vms.get(vm)?)))
 }
 
+/// Omits shareable direct LUNs. No copy overwrites them, and their VMs can run on both sites between two cutovers.
 fn writable_paths(spec: &VmSpec) -> impl Iterator<Item = &str> {
-    spec.volumes().filter(|volume| !volume.read_only).map(|volume| volume.path)
+    let is_shared_lun = |path: &str| {
+        crate::storage::direct_lun_wwid(path).is_some() && spec.disks.iter().any(|it| it.path == path && it.shareable)
+    };
+    spec.volumes().filter(move |volume| !volume.read_only && !is_shared_lun(volume.path)).map(|volume| volume.path)
 }
 
 /// The source does not go back in time with a restored site, so the newest records apply. They stay even without their

@@ -27,6 +27,7 @@ use crate::event::Event;
 use crate::ids::Seq;
 use crate::network::ApiPhase;
 use crate::state::{EntryOwner, Liveness, Pause, SpmPermit, State, TokenStatus, UpgradeStep, VmScheduling};
+use crate::storage::reservation::Registration;
 
 /// The position of an event in the log.
 #[derive(Debug, Clone, Copy)]
@@ -170,6 +171,8 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::HostVfCountChanged(e) => state.vf_counts.insert((e.host, e.address.clone()), e.count),
         Event::DeviceMappingDefined(e) => state.device_mappings.insert(e.name.clone(), e.definition.clone()),
         Event::DeviceMappingRemoved(e) => drop(state.device_mappings.remove(&e.name)),
+        Event::LunDefined(e) => state.luns.insert(e.lun, e.definition.clone()),
+        Event::LunRemoved(e) => drop(state.luns.remove(&e.lun)),
         Event::VfProfileDefined(e) => host_device::vf_profile_defined(state, e),
         Event::VmHostDevicesBooked(e) => host_device::booked(state, e),
         Event::VmPermitReleased(e) => vm::permit_released(state, e),
@@ -290,6 +293,15 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::DomainKeeperChanged(e) => storage::update_facts(state, e.domain, |facts| {
             (facts.generation, facts.keeper) = (e.generation, Some((e.host, at.seq)));
         }),
+        Event::DomainReservationsChanged(e) => storage::reservations_changed(state, e, at),
+        Event::HostRegistrationGranted(e) => {
+            state.registrations.insert((e.domain, e.host), Registration::Granted(at.seq))
+        }
+        Event::HostRegistrationReported(e) => match &e.status {
+            Some(status) => state.registrations.insert((e.domain, e.host), Registration::Reported(status.clone())),
+            None => drop(state.registrations.remove(&(e.domain, e.host))),
+        },
+        Event::HostEvicted(e) => state.registrations.insert((e.domain, e.host), Registration::Evicted),
         Event::StaleWriteRefused(e) => storage::update_facts(state, e.domain, |facts| facts.stale_writes += 1),
         Event::DiskDefined(e) => storage::disk_defined(state, e),
         Event::DiskRemoved(e) => storage::disk_removed(state, e),

@@ -7,6 +7,7 @@ use crate::ids::{DomainId, Seq};
 use crate::state::{
     AnnotatedObject, EntryOwner, SavedGuestFile, Scope, State, Suspension, SuspensionPhase, TemplateKey,
 };
+use crate::storage::reservation::Registration;
 use crate::storage::{DomainFacts, EndedJob, Job, Progress};
 
 pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {
@@ -51,6 +52,14 @@ pub(super) fn domain_observed(state: &mut State, e: &event::DomainObserved) {
     match &e.trouble {
         Some(why) => state.domain_troubles.insert((e.host, e.domain), why.clone()),
         None => drop(state.domain_troubles.remove(&(e.host, e.domain))),
+    }
+}
+
+pub(super) fn reservations_changed(state: &mut State, e: &event::DomainReservationsChanged, at: At) {
+    state.registrations.retain(|(domain, _), it| *domain != e.domain || matches!(it, Registration::Granted(_)));
+    match e.is_enabled {
+        true => state.domain_reservations.insert(e.domain, at.seq),
+        false => drop(state.domain_reservations.remove(&e.domain)),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Fencing of unreachable hosts: which evidence can prove that their guests have stopped, and what prevents it. Used by
 //! `decide`, `planner`, the leader's timers, and user-facing status messages.
 
+pub mod eviction;
 pub mod kdump;
 mod partition;
 pub mod profile;
@@ -188,18 +189,16 @@ pub fn power_due(state: &State, host: HostId) -> Option<(PowerAction, HostId)> {
 /// A user-facing summary of what happens to the guests of an unreachable host, or what would happen if a reachable one
 /// failed.
 pub fn outlook(state: &State, id: HostId) -> String {
-    let held = state.permits_on(id).filter(|(_, _, permit)| permit.release == ReleaseClass::Storage);
-    let held: Vec<&str> = held.map(|(_, vm, _)| vm.name.as_str()).collect();
+    let (evicted, exception) = eviction::outlook(state, id);
+    let by_eviction = (evicted > 0).then(|| reasons::failover_by_eviction(&guests(evicted)));
+    if let Some(outlook) = by_eviction.as_ref().filter(|_| evicted == state.permits_on(id).count()) {
+        return outlook.clone();
+    }
     let mut outlook = general_outlook(state, id);
     if !verified_devices(state, id).is_empty() {
         outlook += &kdump::outlook(state, id);
     }
-    let which = match held[..] {
-        [] => return outlook,
-        [name] => name.to_owned(),
-        _ => guests(held.len()),
-    };
-    format!("{outlook}; {}", reasons::storage_release_not_implemented(&which))
+    [outlook].into_iter().chain(by_eviction).chain(exception).collect::<Vec<_>>().join("; ")
 }
 
 fn general_outlook(state: &State, id: HostId) -> String {

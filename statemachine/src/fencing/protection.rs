@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::verification::{failing_devices, no_verified_device, working_devices};
-use super::{disarmed, hardware_obstacle, proxies};
+use super::{disarmed, eviction, hardware_obstacle, proxies};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
 use crate::scheduler::{FreeDevices, has_eligible_host};
@@ -23,7 +23,7 @@ pub enum ProtectionGap {
     /// HA was enabled after the guest started, and its host has not changed the permit yet. That takes a few seconds,
     /// but needs feature level 12 and a VMM that can arm a lease.
     StartedWithoutHa,
-    /// Nothing produces evidence for the release class `storage`.
+    /// The VM has the release class `storage`, and writes to something other than block domains.
     StorageClass,
     LocalDisk {
         disk: String,
@@ -49,6 +49,10 @@ pub enum ProtectionGap {
     NoEligibleHost,
     /// No other host has a free device for each of the VM's host devices.
     NoHostDevice,
+    /// The VM has the release class `storage`, and its host cannot be evicted from one of its domains.
+    NoStorageFencing {
+        why: String,
+    },
 }
 
 impl fmt::Display for ProtectionGap {
@@ -56,7 +60,8 @@ impl fmt::Display for ProtectionGap {
         match self {
             ProtectionGap::NotHighlyAvailable => f.write_str("it is not highly available"),
             ProtectionGap::StartedWithoutHa => f.write_str(reasons::HA_NOT_ACTIVE),
-            ProtectionGap::StorageClass => f.write_str("release class `storage` is not implemented"),
+            ProtectionGap::StorageClass => f.write_str(reasons::STORAGE_RELEASE_NEEDS_LUNS),
+            ProtectionGap::NoStorageFencing { why } => f.write_str(why),
             ProtectionGap::LocalDisk { disk, host } => {
                 write!(f, "disk {disk} is on the local storage of host {host}; run `quorate disk move {disk} DOMAIN`")
             }
@@ -87,13 +92,20 @@ fn is_lost(state: &State, host: HostId) -> bool {
     state.hosts.get(&host).is_none_or(|host| host.liveness == Liveness::Unreachable)
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum FencingMethod {
+    LeaseOrPower,
+    Power,
+    Eviction,
+}
+
 pub struct Protection<'a> {
     state: &'a State,
     voters: &'a [HostId],
     /// Voters that are listed as up, but receive no log entries.
     disconnected: Vec<HostId>,
-    /// By host, and by whether the guest has a lease. Each entry takes a pass over all hosts.
-    host_gaps: RefCell<BTreeMap<(HostId, bool), Vec<ProtectionGap>>>,
+    /// Each entry takes a pass over all hosts.
+    host_gaps: RefCell<BTreeMap<(HostId, FencingMethod), Vec<ProtectionGap>>>,
     vms_in_hard_groups: OnceCell<BTreeSet<VmId>>,
 }
 
@@ -120,8 +132,8 @@ impl<'a> Protection<'a> {
         let class = vm.permit.map_or(defined, |permit| permit.release);
         let restarts = vm.spec.highly_available || vm.run_strategy == RunStrategy::Always;
         let mut gaps = match class {
-            ReleaseClass::Storage => vec![ProtectionGap::StorageClass],
             _ if !restarts => return vec![ProtectionGap::NotHighlyAvailable],
+            ReleaseClass::Storage => Vec::from_iter(eviction::gap(self.state, vm, vm.permit.map(|permit| permit.host))),
             ReleaseClass::Operator if defined == ReleaseClass::Operator => {
                 return vec![ProtectionGap::NotHighlyAvailable];
             }
@@ -129,13 +141,17 @@ impl<'a> Protection<'a> {
             ReleaseClass::Lease | ReleaseClass::Power => Vec::new(),
         };
         gaps.extend(self.local_disk(vm).or_else(|| self.missing_target(vm)));
-        let has_lease = if class == ReleaseClass::Operator { defined } else { class } != ReleaseClass::Power;
+        let method = match if class == ReleaseClass::Operator { defined } else { class } {
+            ReleaseClass::Power => FencingMethod::Power,
+            ReleaseClass::Storage => FencingMethod::Eviction,
+            ReleaseClass::Lease | ReleaseClass::Operator => FencingMethod::LeaseOrPower,
+        };
         gaps.extend(match vm.permit {
-            Some(permit) => self.host_gaps(permit.host, has_lease),
+            Some(permit) => self.host_gaps(permit.host, method),
             None => {
                 let hosts = self.state.hosts.iter();
                 let hosts = hosts.filter(|(id, host)| host.cluster == vm.cluster && self.state.takes_guests(**id));
-                hosts.map(|(id, _)| self.host_gaps(*id, has_lease)).find(|gaps| !gaps.is_empty()).unwrap_or_default()
+                hosts.map(|(id, _)| self.host_gaps(*id, method)).find(|gaps| !gaps.is_empty()).unwrap_or_default()
             }
         });
         gaps
@@ -170,7 +186,7 @@ impl<'a> Protection<'a> {
         }
         let is_site_wide =
             |gap: &ProtectionGap| matches!(gap, ProtectionGap::NoOtherHost | ProtectionGap::NoQuorum { .. });
-        let mut outlook = match self.host_gaps(id, true).into_iter().find(is_site_wide) {
+        let mut outlook = match self.host_gaps(id, FencingMethod::LeaseOrPower).into_iter().find(is_site_wide) {
             Some(gap) => reasons::no_failover(&gap),
             None => super::outlook(state, id) + &self.exceptions(id),
         };
@@ -183,8 +199,11 @@ impl<'a> Protection<'a> {
     /// The guests whose gaps the general outlook of their host does not name.
     fn exceptions(&self, host: HostId) -> String {
         const NAMES_MAX: usize = 5;
-        let general = self.host_gaps(host, true);
-        let is_exception = |gap: &ProtectionGap| *gap != ProtectionGap::StorageClass && !general.contains(gap);
+        let general = self.host_gaps(host, FencingMethod::LeaseOrPower);
+        let is_exception = |gap: &ProtectionGap| {
+            !matches!(gap, ProtectionGap::StorageClass | ProtectionGap::NoStorageFencing { .. })
+                && !general.contains(gap)
+        };
         let guests = self.state.permits_on(host).map(|(_, vm, _)| vm).filter(|vm| vm.spec.highly_available);
         let names: Vec<&str> =
             guests.filter(|vm| self.gaps(vm).iter().any(is_exception)).map(|vm| vm.name.as_str()).collect();
@@ -229,12 +248,12 @@ impl<'a> Protection<'a> {
         (!has_eligible_host(state, (id, vm), grouped.contains(&id), others)).then_some(ProtectionGap::NoEligibleHost)
     }
 
-    fn host_gaps(&self, host: HostId, has_lease: bool) -> Vec<ProtectionGap> {
+    fn host_gaps(&self, host: HostId, method: FencingMethod) -> Vec<ProtectionGap> {
         let mut known = self.host_gaps.borrow_mut();
-        known.entry((host, has_lease)).or_insert_with(|| self.compute_host_gaps(host, has_lease)).clone()
+        known.entry((host, method)).or_insert_with(|| self.compute_host_gaps(host, method)).clone()
     }
 
-    fn compute_host_gaps(&self, id: HostId, has_lease: bool) -> Vec<ProtectionGap> {
+    fn compute_host_gaps(&self, id: HostId, method: FencingMethod) -> Vec<ProtectionGap> {
         let state = self.state;
         let Some(host) = state.hosts.get(&id) else { return Vec::new() };
         let mut others = state.hosts.iter().filter(|(other, it)| **other != id && it.cluster == host.cluster);
@@ -246,9 +265,10 @@ impl<'a> Protection<'a> {
             gaps.push(ProtectionGap::NoQuorum { host: host.name.clone() });
         }
         gaps.extend(disarmed(state).map(|_| ProtectionGap::Disarmed));
-        let no_lease = match has_lease {
-            true => hardware_obstacle(host).or_else(|| super::suspected_partition(state, id)),
-            false => Some(reasons::POWER_RELEASE_NEEDS_DEVICE.to_owned()),
+        let no_lease = match method {
+            FencingMethod::LeaseOrPower => hardware_obstacle(host).or_else(|| super::suspected_partition(state, id)),
+            FencingMethod::Power => Some(reasons::POWER_RELEASE_NEEDS_DEVICE.to_owned()),
+            FencingMethod::Eviction => return gaps,
         };
         let has_device = !working_devices(state, id).is_empty() && proxies(state, id).next().is_some();
         if let Some(why) = no_lease.filter(|_| !has_device) {

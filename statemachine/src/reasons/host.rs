@@ -144,8 +144,6 @@ reasons! {
     SPM_INELIGIBLE = "the SPM must be up, not in maintenance, and have an SPM priority of 0 or more";
     SPM_OUTSIDE_DATA_CENTER = "the SPM must be a host of its data center";
     SPM_PRIORITY_OUT_OF_RANGE = "must be -1 (never) or 0 to 10";
-    storage_release_not_implemented(vms: Cause) =
-        "there is no failover for {vms}, because release class `storage` is not implemented";
     test_fence_device(host: Word) = "while the host is up, run `quorate fence-device test {host}`";
     too_many_fence_devices(max: Word) = "a host can have at most {max} fence devices";
     too_many_hosts(max: Word) = "this release supports at most {max} hosts in a site";

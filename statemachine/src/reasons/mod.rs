@@ -29,14 +29,17 @@ macro_rules! reasons {
 mod backup;
 mod host;
 mod host_device;
+mod lun;
 mod network;
 mod network_paths;
 mod network_topology;
 mod parse;
+mod passthrough;
 mod placement;
 mod project;
 mod references;
 mod request;
+mod reservation;
 mod resize;
 mod storage;
 #[cfg(test)]
@@ -47,14 +50,17 @@ mod vm_import;
 pub use self::backup::*;
 pub use self::host::*;
 pub use self::host_device::*;
+pub use self::lun::*;
 pub use self::network::*;
 pub use self::network_paths::*;
 pub use self::network_topology::*;
 pub use self::parse::params;
+pub use self::passthrough::*;
 pub use self::placement::*;
 pub use self::project::*;
 pub use self::references::*;
 pub use self::request::*;
+pub use self::reservation::*;
 pub use self::resize::*;
 pub use self::storage::*;
 pub use self::vm::*;
@@ -89,13 +95,16 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         backup::TABLE,
         host::TABLE,
         host_device::TABLE,
+        lun::TABLE,
         network::TABLE,
         network_paths::TABLE,
         network_topology::TABLE,
+        passthrough::TABLE,
         placement::TABLE,
         project::TABLE,
         references::TABLE,
         request::TABLE,
+        reservation::TABLE,
         resize::TABLE,
         storage::TABLE,
         vm::TABLE,

@@ -52,6 +52,7 @@ pub(crate) enum Target<'a> {
     Repository(&'a String),
     Project(ProjectId),
     CustomRole(&'a String),
+    Lun(DiskId),
     DeviceMapping(&'a String),
 }
 
@@ -151,6 +152,7 @@ impl Target<'_> {
             Self::Repository(name) => state.repositories.contains(name),
             Self::Project(id) => state.project_name(id).is_some(),
             Self::CustomRole(name) => state.custom_roles.contains(name),
+            Self::Lun(id) => state.luns.contains(&id),
             Self::DeviceMapping(name) => state.device_mappings.contains(name),
         }
     }
@@ -176,6 +178,7 @@ impl Target<'_> {
             Self::Repository(name) => ("repository", name.clone()),
             Self::Project(id) => ("project", state.project_name(id).map_or_else(|| id.to_string(), str::to_owned)),
             Self::CustomRole(name) => ("custom role", name.clone()),
+            Self::Lun(id) => ("LUN", name_or_id(state.luns.get(&id).map(|it| &it.name), id)),
             Self::DeviceMapping(name) => ("device mapping", name.clone()),
         }
     }

@@ -86,6 +86,10 @@ relations! {
         RejectOrWarn(|it| reasons::disk_in_template(&it.name(), &it.qualifier())), Allow;
     Pool in pools => Disk, |state, _, pool| spec_of(state, pool).flat_map(required_disks), Warn, Allow;
 
+    // A snapshot does not count, because it has no data on the LUN.
+    Vm in vms => Lun, |state, id, vm| state.wwids_of(*id, vm).filter_map(|wwid| Some(state.lun_with_wwid(wwid)?.0)),
+        Reject(|it| reasons::lun_in_use(&it.name())), Allow;
+
     Vm in vms => Network, |state, id, vm| state.specs_of(id, vm).flat_map(networks), RejectOrWarn(used_by_spec), Allow;
     Template in templates => Network, |_, _, it| networks(&it.spec), RejectOrWarn(used_by_spec), Allow;
     Snapshot in snapshots => Network, |_, _, it| networks(&it.spec), RejectOrWarn(used_by_spec), Allow;

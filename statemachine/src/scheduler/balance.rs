@@ -12,6 +12,7 @@ use crate::scheduler::{place, place_in_full};
 use crate::state::{
     Cluster, CpuModel, Desired, GuestStatus, Host, HostUsage, Liveness, PolicyName, SchedulingPolicy, State, Vm, VmSpec,
 };
+use crate::storage::passthrough::held_passthrough_disk;
 
 /// Hosts whose allocation, in thousandths, differs by at most this are balanced.
 const EVEN_SHARE: u64 = 200;
@@ -99,6 +100,7 @@ fn is_movable(state: &State, vm: VmId, known: &Vm) -> bool {
         && up
         && !nested
         && state.held_host_device(known).is_none()
+        && held_passthrough_disk(known).is_none()
         && !state.migrations.contains(&vm)
         && state.migration_policy(known).automatic == Some(true)
 }

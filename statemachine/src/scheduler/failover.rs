@@ -18,6 +18,7 @@ pub(crate) fn has_eligible_host(
     let model = [vm.spec.cpu.model].into_iter().chain(of_cluster).find(|model| *model != CpuModel::Cluster);
     hosts.any(|host| {
         state.lacks_network(host, &vm.spec).is_none()
+            && state.passthrough_conflict(id, &vm.spec.disks, host).is_none()
             && state.processors.get(&host).zip(model).is_none_or(|(processor, model)| processor.runs(model))
             && rules.as_ref().is_none_or(|rules| satisfies(state, rules, host))
     })

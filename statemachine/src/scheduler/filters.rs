@@ -15,6 +15,7 @@ use crate::mutant::{self, Mutant};
 use crate::reasons;
 use crate::state::{AdministrativeState, Host, Liveness, Migration, PolicyName, SchedulingPolicy, VmSpec};
 use crate::storage::disks_of;
+use crate::storage::passthrough::held_passthrough_disk;
 
 /// Append-only: it is stored in explanations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -89,6 +90,7 @@ const FILTERS: &[(FilterName, Filter)] = &[
     (FilterName::HostStatus, host_status),
     (FilterName::ClusterInMaintenance, cluster_in_maintenance),
     (FilterName::Storage, storage),
+    (FilterName::Storage, passthrough),
     (FilterName::Network, network),
     (FilterName::Labels, labels),
     (FilterName::HostDevice, host_device),
@@ -207,6 +209,13 @@ fn storage(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailu
     let domains = state.domains_under(disks_of(query.spec()));
     let lacking = domains.into_iter().find_map(|domain| state.domain_access_error(domain, candidate.id));
     lacking.or_else(|| state.lacks_storage(candidate.id))
+}
+
+fn passthrough(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    match query.vm.permit.and(held_passthrough_disk(query.vm)) {
+        Some(disk) => Some(reasons::passthrough_blocks_migration(&disk)),
+        None => query.state.passthrough_conflict(query.id, &query.spec().disks, candidate.id),
+    }
 }
 
 /// A migration to an isolated host would disconnect a guest that is connected now.

@@ -434,4 +434,11 @@ maps! {
     /// For the current setting and the current boot of each host. Level 13.
     FailoverConfirmation: failover_confirmations as "failover_confirmation", HostId => super::FailoverConfirmation
         [cascade Host];
+    /// The domains that use persistent reservations, with the seq of that setting. Level 13.
+    DomainReservations: domain_reservations as "domain_reservations", DomainId => Seq [cascade Domain];
+    /// Only a grant remains while a domain uses no reservations. Level 13.
+    Registration: registrations as "registration", (DomainId, HostId) => crate::storage::reservation::Registration
+        [cascade Domain(|(domain, _), _| domain), cascade Host(|(_, host), _| host)];
+    /// Level 13.
+    Lun: luns as "lun", DiskId => crate::storage::RegisteredLun [];
 }

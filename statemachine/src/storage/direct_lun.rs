@@ -37,12 +37,16 @@ pub(crate) fn wwid_in_name(name: &str) -> Option<String> {
 }
 
 /// Equal paths are what excludes a second writer, so a hexadecimal WWID gets the case that `multipath -ll` prints.
+pub(crate) fn normalized_wwid(wwid: &str) -> String {
+    let wwid = wwid.trim();
+    let is_hexadecimal = wwid.chars().all(|it| it.is_ascii_hexdigit());
+    if is_hexadecimal { wwid.to_ascii_lowercase() } else { wwid.to_owned() }
+}
+
 pub(crate) fn normalize_direct_luns(spec: &mut VmSpec) {
     for disk in &mut spec.disks {
-        if let Some(wwid) = direct_lun_wwid(&disk.path).map(str::trim) {
-            let is_hexadecimal = wwid.chars().all(|it| it.is_ascii_hexdigit());
-            let wwid = if is_hexadecimal { wwid.to_ascii_lowercase() } else { wwid.to_owned() };
-            disk.path = format!("{LUN_PREFIX}{wwid}");
+        if let Some(wwid) = direct_lun_wwid(&disk.path) {
+            disk.path = format!("{LUN_PREFIX}{}", normalized_wwid(wwid));
         }
     }
 }
@@ -68,9 +72,6 @@ impl State {
 
     /// The WWID of each direct LUN, once for each spec that has it.
     pub fn direct_luns(&self) -> impl Iterator<Item = (&str, &Vm)> {
-        self.vms.iter().flat_map(move |(id, vm)| {
-            let disks = self.lun_specs_of(*id, vm).flat_map(|spec| &spec.disks);
-            disks.filter_map(move |disk| Some((direct_lun_wwid(&disk.path)?, vm)))
-        })
+        self.vms.iter().flat_map(move |(id, vm)| self.wwids_of(*id, vm).map(move |wwid| (wwid, vm)))
     }
 }

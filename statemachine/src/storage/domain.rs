@@ -250,7 +250,8 @@ impl State {
         if self.is_outside(host, *data_center) {
             return Some(reasons::domain_in_other_data_center(&name));
         }
-        self.domain_troubles.get(&(host, id)).map(|why| reasons::domain_unreachable(&name, &why))
+        let trouble = self.domain_troubles.get(&(host, id)).map(|why| reasons::domain_unreachable(&name, &why));
+        trouble.or_else(|| self.registration_error(id, name, host))
     }
 
     #[doc(hidden)]

@@ -28,6 +28,9 @@ pub mod job;
 mod merge_failure;
 pub mod mirror;
 mod overwrite;
+pub(crate) mod passthrough;
+mod registered_lun;
+pub mod reservation;
 pub mod snapshot;
 mod split;
 pub mod template;
@@ -40,6 +43,7 @@ pub use domain::*;
 pub use job::*;
 pub use mirror::*;
 pub use overwrite::*;
+pub use registered_lun::RegisteredLun;
 pub use snapshot::*;
 pub use template::*;
 

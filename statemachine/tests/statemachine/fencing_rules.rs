@@ -608,9 +608,10 @@ fn the_outlook_names_an_unverified_device_beside_a_verified_level() {
 }
 
 #[test]
-fn the_outlook_does_not_promise_failover_for_release_class_storage() {
+fn the_outlook_does_not_promise_failover_for_release_class_storage_without_luns() {
     let (mut cluster, home) = site_with_guest(ReleaseClass::Storage);
-    let exception = "; there is no failover for db, because release class `storage` is not implemented";
+    let exception =
+        &format!("; there is no failover for db, because {}", statemachine::reasons::STORAGE_RELEASE_NEEDS_LUNS);
     let outlook = fencing::outlook(&cluster.fold.state, home);
     assert!(outlook.ends_with(exception), "{outlook}");
     mark_unreachable(&mut cluster, home);

@@ -586,6 +586,7 @@ fn samples() -> Vec<Event> {
     .chain(world::backup::events(vm))
     .chain(world::host_devices::events(vm))
     .chain(world::vm_imports::events(vm))
+    .chain(world::luns::events())
     .chain([Event::from(HostCapabilitiesReported {
         host,
         capabilities: vec![crate::host_capability_rules::missing("landlock")],
@@ -596,6 +597,7 @@ fn samples() -> Vec<Event> {
         statemachine::event::FailoverProfileChanged { profile: statemachine::state::FailoverProfile::Fast }.into(),
         statemachine::event::HostFailoverConfirmed { host, watchdog_timeout_ms: Some(5_000) }.into(),
     ])
+    .chain(crate::storage_simulation::reservations::sample_events(host))
     .collect()
 }
 

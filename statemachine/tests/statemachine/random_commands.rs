@@ -184,6 +184,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         world::projects::events(Default::default()),
         world::host_devices::events(Default::default()),
         world::vm_imports::events(Default::default()),
+        world::luns::events(),
     ]
     .concat();
     let storage: Vec<_> = storage.iter().map(statemachine::Event::kind).collect();
@@ -277,6 +278,11 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "TemplateDomainLost",
         "TpmResetOrdered",
         "PoolTpmPolicyChanged",
+        // `storage_simulation::reservations`
+        "DomainReservationsChanged",
+        "HostRegistrationGranted",
+        "HostRegistrationReported",
+        "HostEvicted",
     ];
     let all =
         all.filter(|name| !of_sign_in.contains(name) && !of_networks.contains(name) && !of_inventory.contains(name));

@@ -304,6 +304,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     .chain(world::topology::commands(vm))
     .chain(world::host_devices::commands(host, boot))
     .chain(world::vm_imports::commands(vm))
+    .chain(world::luns::commands())
     .chain(world::backup::commands(host, vm).into_iter().map(Command::from))
     .collect()
 }
@@ -418,6 +419,7 @@ fn permissions_match_the_golden_table() {
             Command::HostNetwork(command) => format!("HostNetwork {}", variant(command)),
             Command::VmImport(command) => format!("VmImport {}", variant(command)),
             Command::HostDevice(command) => format!("HostDevice {}", variant(command)),
+            Command::Lun(command) => format!("Lun {}", variant(command)),
             _ => variant(command),
         };
         let cell = |(_, actor, origin): &(_, _, _)| if may(&cluster, actor, *origin, command) { "yes" } else { "-" };

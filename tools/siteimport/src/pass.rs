@@ -68,10 +68,12 @@ impl<S: Source> Run<'_, S> {
             return Ok(());
         }
         if !self.options.overwrite {
-            return Err(Error::failed(
+            // A VM with an exclusive direct LUN cannot be cloned.
+            let command = if claim.record().progress.luns.is_empty() { "vm clone" } else { "disk download" };
+            return Err(Error::failed(format!(
                 "it may have run on this site before a rollback or a site restore, and a copy would overwrite what it \
-                 wrote here; keep that with `quorate vm clone` if you need it, then add --overwrite",
-            ));
+                 wrote here; keep that with `quorate {command}` if you need it, then add --overwrite"
+            )));
         }
         claim.update(|record| record.progress.has_diverged = false).await
     }

@@ -39,6 +39,8 @@ pub(crate) struct Progress {
     pub(crate) reader: Option<String>,
     pub(crate) checkpoint: Option<String>,
     pub(crate) disks: BTreeMap<Uuid, DiskProgress>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) luns: Vec<ImportedLun>,
     pub(crate) cutover: Option<Cutover>,
     /// The guest may have run on this site, so its disks here may have data that the source lacks.
     pub(crate) has_diverged: bool,
@@ -53,6 +55,14 @@ pub(crate) struct DiskProgress {
     pub(crate) is_written: bool,
     /// The whole copy has been compared with the source once.
     pub(crate) is_compared: bool,
+}
+
+/// A direct LUN of the VM on the source. Both sites reach its data.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ImportedLun {
+    /// In lowercase. Unlike an id, it still identifies a LUN that was registered again.
+    pub(crate) wwid: String,
+    pub(crate) is_shareable: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -128,6 +138,7 @@ pub(crate) async fn begin(
     name: &str,
     disks: &[Uuid],
     missing: &[Uuid],
+    luns: Vec<ImportedLun>,
 ) -> Result {
     let (name, source, phase) = (name.to_owned(), source.name().to_owned(), VmImportPhase::Creating);
     let summary = "being created; run `apply` again if that was interrupted".to_owned();
@@ -138,7 +149,7 @@ pub(crate) async fn begin(
         }
         Some(known) => Record { phase, summary, ..crate::claim::wait_until_free(target, known).await? },
     };
-    record.progress.holder = None;
+    (record.progress.holder, record.progress.luns) = (None, luns);
     for disk in disks {
         let progress = record.progress.disks.entry(*disk);
         let progress = progress.or_insert(DiskProgress { is_written: true, ..Default::default() });

@@ -1,38 +1,75 @@
 //! Returns a group of VMs to the source. None is reconnected there before the site holds all of them again.
 
 use futures::future::try_join_all;
+use hostd_api::read::List;
 use hostd_api::site_import::VmImportPhase;
+use hostd_api::storage::LunView;
 use hostd_api::vm::VmStop;
 use statemachine::state::StopMode;
 use tokio::time::Instant;
 
 use crate::claim::Claim;
 use crate::cutover::{POWER_OFF_TIMEOUT, POWER_POLL_INTERVAL, cutover_of};
-use crate::source::{Power, PowerAction};
+use crate::error::if_found;
+use crate::record::ImportedLun;
+use crate::source::{Power, PowerAction, SourceVm};
 use crate::steps::{Run, VmResult};
 use crate::{Error, Result, Source};
 
 impl<S: Source> Run<'_, S> {
     pub(crate) async fn roll_back(&self, group: &[Claim<'_>]) -> Result<Vec<VmResult>> {
-        for claim in group.iter().filter(|it| it.record().phase == VmImportPhase::Moved) {
+        for claim in group.iter().filter(|it| it.record().phase != VmImportPhase::Copying) {
             // A VM must keep running here if the source no longer has all of it.
-            let vm = self.source.vm(claim.vm).await?;
-            if claim.record().progress.disks.keys().any(|id| vm.disks.iter().all(|it| it.id != *id)) {
+            let (vm, record) = (self.source.vm(claim.vm).await?, claim.record());
+            let is_moved = record.phase == VmImportPhase::Moved;
+            if is_moved && record.progress.disks.keys().any(|id| vm.disks.iter().all(|it| it.id != *id)) {
                 return Err(Error::failed("it has lost a disk on the source, so it stays on this site"));
             }
-            if !self.options.discard_changes && self.target.vm(claim.vm).await?.started.is_some() {
-                return Err(Error::failed(
-                    "it has run on this site, and the source lacks all that it wrote here; add --discard-changes to \
-                     return to the state of its cutover",
-                ));
+            self.check_reconnect(claim, &vm, group).await?;
+            if is_moved && !self.options.discard_changes && self.target.vm(claim.vm).await?.started.is_some() {
+                return Err(Error::failed(match record.progress.luns.is_empty() {
+                    true => {
+                        "it has run on this site, and the source lacks all that it wrote here; add --discard-changes \
+                         to return to the state of its cutover"
+                    }
+                    false => {
+                        "it has run on this site, and the source has only what it wrote to its direct LUNs; add \
+                         --discard-changes to return its other disks to the state of its cutover"
+                    }
+                }));
             }
         }
         try_join_all(group.iter().map(|claim| self.hold(claim))).await?;
         let mut results = Vec::new();
         for claim in group {
-            results.push(VmResult::of(self.reconnect(claim).await));
+            results.push(VmResult::of(self.reconnect(claim, group).await));
         }
         Ok(results)
+    }
+
+    /// Fails if the source cannot activate the VM's disks, or if that would give a direct LUN a writer on each site.
+    async fn check_reconnect(&self, claim: &Claim<'_>, vm: &SourceVm, group: &[Claim<'_>]) -> Result {
+        if let Some(disk) = cutover_of(claim)?.connections.disks.difference(&vm.attachments).next() {
+            return Err(Error::failed(format!(
+                "its disk {disk} is no longer attached on the source; attach it there, and repeat `rollback`"
+            )));
+        }
+        let luns = claim.record().progress.luns;
+        if luns.is_empty() {
+            return Ok(());
+        }
+        // A VM may have been renamed since its import.
+        let mut returning = Vec::new();
+        for member in group {
+            returning.extend(if_found(self.target.vm(member.vm).await)?.map(|it| it.name));
+        }
+        let here = self.target.read::<List<LunView>>(&["luns"]).await?.items;
+        match second_user(&luns, &here, &returning) {
+            Some((lun, other)) => Err(Error::failed(format!(
+                "its LUN {lun} is attached to VM {other} on this site; detach it from that VM, and repeat `rollback`"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// The site rejects the phase while the VM has a permit.
@@ -74,12 +111,14 @@ impl<S: Source> Run<'_, S> {
         Err(Error::failed("its guest has not shut down on this site in time; stop it, or add --power-off"))
     }
 
-    async fn reconnect(&self, claim: &Claim<'_>) -> Result<String> {
+    async fn reconnect(&self, claim: &Claim<'_>, group: &[Claim<'_>]) -> Result<String> {
         if claim.record().phase != VmImportPhase::RollingBack {
             return Ok("is on the source".to_owned());
         }
         self.reporter.activity(&claim.name, "reconnecting it on the source", 0, 0);
         let (cutover, vm) = (cutover_of(claim)?, self.source.vm(claim.vm).await?);
+        // The shutdown here can take minutes, in which either site may have changed.
+        self.check_reconnect(claim, &vm, group).await?;
         // What an operator has connected since stays connected.
         let mut connections = cutover.connections;
         connections.restarts |= vm.connections.restarts;
@@ -102,5 +141,48 @@ impl<S: Source> Run<'_, S> {
             (record.phase, record.summary, record.progress.cutover) = (VmImportPhase::Copying, text.to_owned(), None);
         });
         returned.await.map(|()| text.to_owned())
+    }
+}
+
+/// The names of one of `luns` and of a VM that stays here with it, unless the LUN is shareable on both sites.
+fn second_user<'a>(luns: &[ImportedLun], here: &'a [LunView], returning: &[String]) -> Option<(&'a str, &'a str)> {
+    let is_exclusive = |view: &&LunView| {
+        luns.iter().any(|lun| lun.wwid.eq_ignore_ascii_case(&view.wwid) && !(lun.is_shareable && view.shareable))
+    };
+    here.iter().filter(is_exclusive).find_map(|view| {
+        let other = view.vms.iter().find(|vm| !returning.contains(vm))?;
+        Some((view.name.as_str(), other.as_str()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use statemachine::storage::RegisteredLun;
+
+    use super::{ImportedLun, LunView, second_user};
+
+    #[test]
+    fn a_vm_that_stays_may_have_only_a_lun_that_is_shareable_on_both_sites() {
+        let conflicts = |wwid: &str, is_shareable, shareable, vm: &str| {
+            let view = LunView {
+                id: RegisteredLun::default_id(wwid),
+                name: "data".to_owned(),
+                description: String::new(),
+                wwid: wwid.to_owned(),
+                is_registered: true,
+                iscsi: None,
+                vms: vec!["returning".to_owned(), vm.to_owned()],
+                shareable,
+                bytes: None,
+            };
+            let luns = [ImportedLun { wwid: "3600a".to_owned(), is_shareable }];
+            second_user(&luns, &[view], &["returning".to_owned(), "peer".to_owned()]) == Some(("data", vm))
+        };
+        for (on_source, here) in [(false, false), (false, true), (true, false)] {
+            assert!(conflicts("3600A", on_source, here, "staying"));
+        }
+        assert!(!conflicts("3600a", true, true, "staying"));
+        assert!(!conflicts("3600a", false, false, "peer"));
+        assert!(!conflicts("3600b", false, false, "staying"));
     }
 }

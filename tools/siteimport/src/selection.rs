@@ -70,16 +70,17 @@ pub(crate) async fn select(
     }
 }
 
-/// A disk must have its writers on one side.
+/// A disk or direct LUN must have its writers on one side.
 pub(crate) fn shared_disks(records: &[Record]) -> Vec<Bond> {
-    let mut users: BTreeMap<Uuid, BTreeSet<Uuid>> = BTreeMap::new();
+    let mut users: BTreeMap<String, BTreeSet<Uuid>> = BTreeMap::new();
     for record in records {
-        for disk in record.progress.disks.keys() {
-            users.entry(*disk).or_default().insert(record.vm);
+        let disks = record.progress.disks.keys().map(|id| format!("disk {id}"));
+        for disk in disks.chain(record.progress.luns.iter().map(|lun| format!("LUN {}", lun.wwid))) {
+            users.entry(disk).or_default().insert(record.vm);
         }
     }
     let shared = users.into_iter().filter(|(_, vms)| vms.len() > 1);
-    shared.map(|(disk, vms)| Bond { vms, reason: format!("they share disk {disk}; name all of them") }).collect()
+    shared.map(|(disk, vms)| Bond { vms, reason: format!("they share {disk}; name all of them") }).collect()
 }
 
 /// Only among the VMs that are still on the source.
@@ -119,7 +120,7 @@ pub(crate) fn groups(records: &[Record], selected: &BTreeSet<Uuid>, bonds: &[Bon
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{DiskProgress, Progress};
+    use crate::record::{DiskProgress, ImportedLun, Progress};
 
     fn record(number: u128, disks: &[u128]) -> Record {
         let disks = disks.iter().map(|disk| (Uuid::from_u128(*disk), DiskProgress::default())).collect();
@@ -143,5 +144,15 @@ mod tests {
         assert_eq!(grouped(&[1, 2, 3, 4]).unwrap(), [ids(&[1, 4, 3]), ids(&[2])]);
         assert_eq!(grouped(&[2]).unwrap(), [ids(&[2])]);
         assert!(grouped(&[1, 4]).unwrap_err().to_string().starts_with("the VMs vm3, vm4 move together"));
+    }
+
+    #[test]
+    fn vms_that_share_a_direct_lun_move_together() {
+        let mut records = [record(1, &[]), record(2, &[]), record(3, &[])];
+        for (record, wwid) in records.iter_mut().zip(["3600a", "3600b", "3600a"]) {
+            record.progress.luns.push(ImportedLun { wwid: wwid.to_owned(), is_shareable: true });
+        }
+        let error = groups(&records, &[records[0].vm].into(), &shared_disks(&records)).unwrap_err().to_string();
+        assert!(error.starts_with("the VMs vm1, vm3 move together, because they share LUN 3600a"), "{error}");
     }
 }

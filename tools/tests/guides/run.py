@@ -410,6 +410,8 @@ def high_availability(g: Guide) -> None:
     g.parse("fence-device test", BMC)
     g.run("host maintenance", "Maintenance")
     g.sh(f"quorate host activate {HOST} --wait")
+    for command in ("storage set san", "storage reservations", "vm set db"):
+        g.parse(command, SAN)
     g.run("simulate host-failure")
     g.parse("host fence", SECOND_HOST)
     g.run("vm start test4", guest=True)
@@ -784,7 +786,10 @@ def recovery(g: Guide) -> None:
 def san(g: Guide) -> None:
     for command in ("create san", "create fast", "set-portals", "set fast", "extend", "grow"):
         g.parse(f"storage {command}", SAN)
-    g.parse("vm hotplug", SAN)
+    g.parse("vm hotplug db", SAN)
+    g.parse("lun create", SAN)
+    g.parse("lun list", SAN)
+    g.parse("vm hotplug node1", SAN)
     # Every `parse` relies on this behavior.
     g.expect(g.attempt("quorate storage grow san --no-such-option --help").returncode, 2)
 

@@ -55,9 +55,69 @@ class Disks(StorageCase):
         self.assertIn((medium.id, "setup.iso"), [(it.id, it.name) for it in files])
         self.assertNotIn("reserved", names(files))
 
-    def test_a_direct_lun_is_rejected_with_its_reason(self):
-        lun = t.HostStorage(type=t.StorageType.FCP, logical_units=[t.LogicalUnit(id="36001405d6c6cbba")])
-        self.fails(400, "direct LUNs", self.attach, self.blank("direct"), t.Disk(name="lun", lun_storage=lun))
+    def test_a_direct_lun_is_attached_deactivated_and_deleted(self):
+        wwid, vm, other = "36001405d6c6cbba", self.blank("direct"), self.blank("second-writer")
+        storage = t.HostStorage(type=t.StorageType.FCP, logical_units=[t.LogicalUnit(id=wwid, port=3260)])
+        self.fails(400, "sgio", self.attach, vm, t.Disk(name="lun", lun_storage=storage, sgio=t.ScsiGenericIO.FILTERED))
+        disk = self.attach(vm, t.Disk(name="my lun", lun_storage=storage, format=COW, sparse=True))
+        found = [it for it in self.disks.list(search="disk_type=lun") if it.lun_storage.id == wwid]
+        self.assertEqual([(it.id, it.name) for it in found], [(disk, "my lun")])
+        self.fails(400, "is attached to VM direct", self.attach, other, t.Disk(id=disk))
+        attachment = vm.disk_attachments_service().attachment_service(disk)
+        for active in (False, True):
+            attachment.update(t.DiskAttachment(active=active))
+            self.assertEqual(self.attachments(vm)[disk][0], active)
+            self.assertEqual("direct" in self.site.cli(f"lun show {wwid}"), active)
+        attachment.remove()
+        self.assertEqual(self.attachments(vm), {})
+        self.attach(other, t.Disk(id=disk))
+        self.disks.disk_service(disk).remove()
+        self.assertEqual(self.attachments(other), {})
+        self.assertNotIn(wwid, self.site.cli("lun list"))
+
+    def test_a_direct_lun_with_unfiltered_sgio_passes_reservations(self):
+        vm = self.blank("cluster-node")
+        storage = t.HostStorage(type=t.StorageType.FCP, logical_units=[t.LogicalUnit(id="36001405d6c6cbbd")])
+        lun = t.Disk(name="quorum", lun_storage=storage, sgio=t.ScsiGenericIO.UNFILTERED)
+        disk = self.attach(vm, lun, interface=t.DiskInterface.VIRTIO_SCSI)
+        self.assertEqual(str(self.disks.disk_service(disk).get().sgio), "unfiltered")
+        attachment = vm.disk_attachments_service().attachment_service(disk)
+        self.assertTrue(attachment.get().uses_scsi_reservation)
+        self.fails(409, "sgio", self.disks.disk_service(disk).update, t.Disk(sgio=t.ScsiGenericIO.DISABLED))
+        self.disks.disk_service(disk).update(t.Disk(sgio=t.ScsiGenericIO.UNFILTERED))
+        for is_used in (False, True):
+            attachment.update(t.DiskAttachment(uses_scsi_reservation=is_used))
+            self.assertEqual('"passthrough"' in self.site.cli("-o json vm show cluster-node"), is_used)
+        self.disks.disk_service(disk).remove()
+
+    def test_a_direct_lun_keeps_its_connection_and_hides_its_password(self):
+        unit = t.LogicalUnit(
+            id="36001405d6c6cbbb", address="192.0.2.7", port=3260, target="iqn.a", username="lab", password="s3cret"
+        )
+        storage = t.HostStorage(type=t.StorageType.ISCSI, logical_units=[unit])
+        disk = t.Disk(name="chap", shareable=True, lun_storage=storage)
+        service = self.disks.disk_service(self.disks.add(disk).id)
+        disk.description = "repeated, as by Ansible"
+        shown = service.update(disk)
+        self.assertEqual((str(shown.storage_type), shown.shareable), ("lun", True))
+        self.assertEqual(shown.description, disk.description)
+        [got] = shown.lun_storage.logical_units
+        self.assertEqual((got.address, got.target, got.username, got.password), ("192.0.2.7", "iqn.a", "lab", None))
+        events = self.site.cli(f"events --entity lun/{shown.id}")
+        unit.password = "n3w-s3cret"
+        service.update(t.Disk(lun_storage=storage))
+        self.assertGreater(len(self.site.cli(f"events --entity lun/{shown.id}").splitlines()), len(events.splitlines()))
+        unit.target = "iqn.b"
+        self.fails(400, "quorate lun set", service.update, disk)
+        service.remove()
+
+    def test_a_direct_lun_without_a_registration_is_a_disk(self):
+        vm = self.blank("unregistered")
+        self.site.cli("vm set unregistered --disk id=data,path=lun:36001405d6c6cbbc")
+        [disk] = self.attachments(vm)
+        self.assertEqual(self.disks.disk_service(disk).get().lun_storage.id, "36001405d6c6cbbc")
+        vm.disk_attachments_service().attachment_service(disk).remove()
+        self.assertNotIn(disk, [it.id for it in self.disks.list()])
 
     def test_an_unused_portal_is_a_connection(self):
         connections = self.system.storage_connections_service()

@@ -144,6 +144,28 @@ class Sync(ImportCase):
         path = self.site.cli(f"disk paths {self.disks_of(name)[0]}").split()[0]
         sh(f"qemu-io -c 'write -P {pattern} 3M 128k' -c 'write -z 10M 1M' {path}")
 
+    def test_a_rollback_needs_its_direct_lun_attached_on_the_source_and_free_here(self):
+        """No VM starts, so no host opens the LUN."""
+        vm, wwid = self.source_vm("direct", start=False), "36001405d6c6cbbe"
+        storage = t.HostStorage(type=t.StorageType.FCP, logical_units=[t.LogicalUnit(id=wwid)])
+        attachments = self.vms.vm_service(vm).disk_attachments_service()
+        lun = attachments.add(t.DiskAttachment(disk=t.Disk(name="data", lun_storage=storage))).id
+        self.addCleanup(self.disks.disk_service(lun).remove)
+        self.plan_and_apply()
+        self.step("cutover direct")
+
+        attachments.attachment_service(lun).remove()
+        self.step_fails("rollback direct", "no longer attached on the source")
+        attachments.add(t.DiskAttachment(disk=t.Disk(id=lun), active=False))
+
+        self.target.cli(f"vm hotunplug direct disk-{lun[:8]}")
+        self.target.cli(f"vm create writer --firmware bios --disk id=data,path=lun:{wwid}")
+        self.step_fails("rollback direct", "is attached to VM writer")
+        self.assertEqual(self.phase("direct"), "moved")
+        self.target.cli("vm delete writer")
+        self.step("rollback direct")
+        self.assertTrue(attachments.attachment_service(lun).get().active)
+
     def test_a_second_pass_copies_only_the_changes_and_a_lost_checkpoint_everything(self):
         vm = self.synced("twice")
         self.write_on_source("twice", 1)

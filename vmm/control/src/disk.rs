@@ -60,6 +60,10 @@ pub struct DiskConfig {
     /// the same `/dev/disk/by-id` names as under libvirt.
     #[serde(default, skip_serializing_if = "is_default")]
     pub qemu_identity: bool,
+    /// SCSI only: hostd executes the identity and reservation commands ([`scsi`](crate::scsi)), and reservation
+    /// conflicts are reported to the guest.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub passthrough: bool,
 }
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -73,6 +77,9 @@ impl DiskConfig {
         check_text(&field("serial"), &self.serial, guest::Disk::MAX_SERIAL_BYTES)?;
         check_path(&field("path"), &self.path)?;
         self.check_backing(&field)?;
+        if self.passthrough && self.bus != DiskBus::Scsi {
+            return Err(invalid(field("passthrough"), "requires the bus scsi"));
+        }
         match &self.rate_limit {
             Some(limit) => check_limit(limit, |name| field(&format!("rate_limit.{name}"))),
             None => Ok(()),
@@ -187,6 +194,7 @@ mod tests {
         for (field, value) in [
             ("format", json!("vmdk")),
             ("on_error", json!("panic")),
+            ("passthrough", json!(true)),
             ("backing", json!(backing(&[("relative", "raw")]))),
             ("backing", json!(backing(&[("/x", "qcow2")]))),
             ("backing", json!(backing(&[("/y", "qcow2"), ("/y", "qcow2")]))),

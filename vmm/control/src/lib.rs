@@ -28,6 +28,7 @@ pub mod open;
 pub mod probe;
 pub mod protocol;
 mod resize;
+pub mod scsi;
 pub mod slots;
 pub mod variables;
 

@@ -92,7 +92,7 @@ use crate::{DeviceStatus, DiskConfig, NicConfig, UsbDeviceStatus};
 /// - 9: `arm_lease`.
 /// - 10: `channel_key`, `add_channel`, `save_over_channels`.
 /// - 11: `plug_nic` with the descriptors of a multiqueue tap.
-/// - 12: `resize`, `memory_bytes`, `attach_usb`, `detach_usb`, `usb_devices`, `dump_attach`.
+/// - 12: `resize`, `memory_bytes`, `attach_usb`, `detach_usb`, `usb_devices`, `dump_attach`, `attach_scsi`.
 pub const PROTOCOL_VERSION: u32 = 12;
 /// The first version with `dump_attach`.
 pub const MEMORY_DUMP_VERSION: u32 = 12;
@@ -299,6 +299,11 @@ pub enum Call {
     /// After the reply, the connection carries guest memory as an ELF core file, and then closes. The guest is paused
     /// meanwhile.
     DumpAttach,
+    /// Passes the non-blocking socket on which a passthrough disk sends its commands ([`scsi`](crate::scsi)), and
+    /// replaces any earlier one. The VMM closes it with the disk, also when the guest resets.
+    AttachScsi {
+        disk: String,
+    },
 }
 
 impl Call {

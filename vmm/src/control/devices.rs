@@ -48,6 +48,16 @@ pub(super) fn with_dirty_log(
     }
 }
 
+pub(super) fn attach_scsi(devices: &DeviceManager, id: u64, disk: &str, descriptors: Vec<OwnedFd>) -> Reply {
+    let Ok([socket]) = <[OwnedFd; 1]>::try_from(descriptors) else {
+        return Reply::error(id, ErrorCode::BadRequest, "attach_scsi needs exactly one socket");
+    };
+    match devices.disks().iter().find(|it| it.name() == disk).is_some_and(|it| it.attach_scsi(socket.into())) {
+        true => Reply::ok(id, json!({})),
+        false => Reply::error(id, ErrorCode::NotFound, format!("disk {disk} is not open")),
+    }
+}
+
 /// Changes the medium of a CD-ROM drive. `image` is its name and size in bytes; `None` ejects it.
 pub(super) fn change_medium(
     cdroms: &Cdroms,

@@ -423,6 +423,7 @@ impl Control {
             Call::DumpAttach => return Response::Stream(Stream::Dump, Reply::ok(id, json!({}))),
             Call::AttachUsb { port, name } => usb::reply(id, usb::attach(self, running, port, &name, descriptors)),
             Call::DetachUsb { port } => usb::reply(id, usb::detach(running, port)),
+            Call::AttachScsi { disk } => devices::attach_scsi(&running.devices, id, &disk, descriptors),
         };
         Response::Reply(reply)
     }

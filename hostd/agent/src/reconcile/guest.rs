@@ -19,6 +19,7 @@ use vmm_control::{Call, DeviceState, IncomingState, Notice, PauseReason, RunStat
 use super::adopt::{self, RunDirStatus};
 use super::launcher::Launcher;
 use super::lease_watch::LeaseWatch;
+use super::passthrough::PassthroughTasks;
 use super::plan::{GuestExit, VmmCommand};
 use super::run_dir::RunDir;
 use super::vmm_client::{ClientError, VmmClient, raw_stream};
@@ -194,6 +195,7 @@ pub struct GuestTask {
     /// Whether the last status had the guest paused for a transfer in progress.
     is_sending: bool,
     logged_transfer: Option<u64>,
+    passthrough: PassthroughTasks,
     launcher: Launcher,
     orders: mpsc::Receiver<VmmCommand>,
     events: mpsc::Sender<(VmId, Epoch, GuestEvent)>,
@@ -271,6 +273,7 @@ impl GuestTask {
             warned_of_old_vmm: false,
             is_sending: false,
             logged_transfer: None,
+            passthrough: PassthroughTasks::default(),
             launcher,
             orders,
             events,
@@ -410,6 +413,8 @@ impl GuestTask {
                     self.send_event(GuestEvent::LeaseWatched).await?;
                 }
                 agent_link.update(&status);
+                let run_dir = RunDir::of(&self.launcher.vms_dir, self.vm);
+                self.passthrough.update(&self.launcher.cluster, &run_dir, self.vm, self.epoch);
                 self.send_event(GuestEvent::Seen(ObservedStatus::of(&status, client.pid()))).await?;
                 Ok(Ok(()))
             }

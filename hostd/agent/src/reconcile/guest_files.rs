@@ -357,8 +357,10 @@ pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, Guest
         rate_limit: disk.rate_limit,
         shareable: disk.shareable,
         discard: disk.discard,
-        block_size: disk.block_size,
+        // A smaller block size would need the page cache, which hides the conflict of a write.
+        block_size: if disk.passthrough { vmm_control::BlockSize::Device } else { disk.block_size },
         bus: disk.bus,
+        passthrough: disk.passthrough,
     })
 }
 

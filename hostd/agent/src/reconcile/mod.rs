@@ -34,6 +34,7 @@ mod lease_watch;
 mod link_reset;
 pub mod load;
 pub mod marks;
+mod passthrough;
 pub mod plan;
 pub mod preflight;
 mod preflight_slots;
@@ -53,6 +54,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use consensus::tasks;
 use statemachine::command::HostFacts;
@@ -113,6 +115,7 @@ impl From<&Config> for AgentConfig {
 /// The running agent.
 #[derive(Debug)]
 pub struct AgentHandle {
+    knows_all_guests: Arc<AtomicBool>,
     vms_dir: PathBuf,
     guests: watch::Receiver<Arc<Vec<GuestView>>>,
     agents: Agents,
@@ -192,7 +195,9 @@ pub async fn spawn_on(
     let shutdown = CancellationToken::new();
     let guests = publish.subscribe();
     let (going_down, going_down_rx) = watch::channel(Arc::default());
+    let knows_all_guests = Arc::new(AtomicBool::new(false));
     let reconciler = Reconciler {
+        knows_all_guests: knows_all_guests.clone(),
         cluster,
         facts,
         processes,
@@ -206,6 +211,7 @@ pub async fn spawn_on(
     Ok(AgentHandle {
         vms_dir,
         guests,
+        knows_all_guests,
         agents: Agents::default(),
         serial_logs: None,
         stored: Default::default(),
@@ -249,6 +255,11 @@ impl AgentHandle {
 
     pub fn running(&self) -> Arc<Vec<GuestView>> {
         self.guests.borrow().clone()
+    }
+
+    /// [`Self::running`], unless it may lack a guest that an earlier hostd started.
+    pub(crate) fn all_guests(&self) -> Option<Guests> {
+        self.knows_all_guests.load(Ordering::Acquire).then(|| self.running())
     }
 
     pub fn watch(&self) -> watch::Receiver<Arc<Vec<GuestView>>> {

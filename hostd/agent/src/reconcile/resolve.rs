@@ -33,6 +33,9 @@ pub(crate) trait Headroom: Send + Sync {
 
     /// Mounts the backups under these disks. An error is reported when their files are resolved.
     fn mount_backups(&self, disks: &[DiskId]);
+
+    /// Logs in to the iSCSI target of a direct LUN, if one is registered.
+    fn log_in(&self, state: &State, wwid: &str, access: Access) -> storage::Result;
 }
 
 /// The default resolver knows no stored disks.
@@ -201,8 +204,8 @@ impl Resolver {
         self.resolve_by(Access::Use, spec, allowed)
     }
 
-    /// Like [`Resolver::resolve`] for a preflight check. Its only side effect is the scan for a missing direct LUN. No
-    /// guest may use these paths.
+    /// Like [`Resolver::resolve`] for a preflight check. Its only side effects are the login and the scan for a missing
+    /// direct LUN. No guest may use these paths.
     pub fn look(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
         self.resolve_by(Access::Look, spec, allowed)
     }
@@ -230,7 +233,13 @@ impl Resolver {
         let Some(((_, fold), wwid)) = self.site.as_ref().zip(direct_lun_wwid(&disk.path)) else { return Ok(None) };
         let fold = fold.borrow().clone();
         let failed = |why: String| GuestFilesError::Stored { disk: disk.id.clone(), why };
+        if let Some(storage) = self.storage.get().and_then(Weak::upgrade) {
+            storage.log_in(&fold.state, wwid, access).map_err(|why| failed(why.to_string()))?;
+        }
         let device = direct_lun::device(&fold.state, wwid, access).map_err(|why| failed(why.to_string()))?;
+        if disk.passthrough {
+            storage::passthrough::check_is_scsi(wwid).map_err(|why| failed(why.to_string()))?;
+        }
         // The device becomes an allowed path, through which a second disk could write to a read-only LUN.
         let node = device.canonicalize().map_err(|why| failed(why.to_string()))?;
         match spec.volumes().find(|it| std::fs::canonicalize(it.path).is_ok_and(|other| other == node)) {

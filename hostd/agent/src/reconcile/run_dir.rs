@@ -1,6 +1,7 @@
 //! The run directory of one VM on this host, `<run_dir>/vm/<vm>`. It holds `lock`, `config.json`, `vmm.log`,
-//! `no-ignored-disk-errors`, and `migration` while a guest is incoming. The subdirectory `vmm` belongs to the VMM's user
-//! and holds `control.sock`, `console.log` and `exit.json`. Root never opens a file there for writing.
+//! `no-ignored-disk-errors`, `reservation-<wwid>` for a passthrough disk, and `migration` while a guest is incoming. The
+//! subdirectory `vmm` belongs to the VMM's user and holds `control.sock`, `console.log` and `exit.json`. Root never opens
+//! a file there for writing.
 //!
 //! The lock file is authoritative for whether the VMM is alive. Its `flock` is taken before the VMM starts and held
 //! until it exits, through an inherited descriptor. The file is therefore never removed while a process may hold it.
@@ -18,6 +19,8 @@ use vmm_control::{ExitReport, OnError, VmmConfig};
 
 use super::directories;
 use super::user::GuestUser;
+
+const RESERVATION_KEY_PREFIX: &str = "reservation-";
 
 #[derive(Debug, Error)]
 pub enum RunDirError {
@@ -87,6 +90,18 @@ impl RunDir {
     /// The CD-ROM image with the Windows unattend file.
     pub(crate) fn unattend_file(&self) -> PathBuf {
         self.path.join("unattend.iso")
+    }
+
+    /// The key that the guest has registered on a LUN.
+    pub(super) fn reservation_key_file(&self, wwid: &str) -> PathBuf {
+        self.path.join(format!("{RESERVATION_KEY_PREFIX}{wwid}"))
+    }
+
+    /// The VM may have been fenced and registered on another host since, so a new guest must register by itself.
+    fn remove_reservation_keys(&self) -> Result<(), RunDirError> {
+        let entries = fs::read_dir(&self.path).map_err(failed("list", &self.path))?.flatten();
+        let mut keys = entries.filter(|it| it.file_name().to_string_lossy().starts_with(RESERVATION_KEY_PREFIX));
+        keys.try_for_each(|it| remove(&it.path()))
     }
 
     pub fn vmm_log(&self) -> PathBuf {
@@ -171,6 +186,7 @@ impl RunDir {
         for stale in [self.control_socket(), self.exit_report(), self.migration_file()] {
             remove(&stale)?;
         }
+        self.remove_reservation_keys()?;
         if let Some(migration) = incoming {
             let path = self.migration_file();
             write(&path, migration.to_string().as_bytes()).map_err(failed("write", &path))?;

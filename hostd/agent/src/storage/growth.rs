@@ -128,4 +128,8 @@ impl crate::reconcile::resolve::Headroom for Storage {
     fn mount_backups(&self, disks: &[DiskId]) {
         let _ = super::backup::mounts::mount_under(self, disks);
     }
+
+    fn log_in(&self, state: &statemachine::State, wwid: &str, access: storage::medium::Access) -> storage::Result {
+        super::lun_logins::ensure(self, state, wwid, access)
+    }
 }

@@ -5,10 +5,12 @@
 //!
 //! - [`monitor`], per domain: connects and probes it, and writes its metadata if this host is the metadata owner.
 //! - [`leases`], per shared domain with guests of this host: kills guests whose lease the domain has revoked.
+//! - [`reservation`], per block domain: registers this host, and evicts unreachable ones.
 //! - [`worker`], per job whose next step belongs to this host. [`guest`] holds its calls to the VMM.
 //! - [`growth`], per guest with stored disks: extends thin volumes ahead of its writes.
 //! - [`backup`], per backup task that is assigned to this host.
 //! - [`upload`], per upload request.
+//! - [`lun_logins`], per iSCSI target of the registered LUNs that VMs have.
 //! - [`mirror`], per guest that is migrated with its local disks.
 //!
 //! The threads reach the cluster through [`log`] and wait for domain metadata in [`write_ahead`]. [`resolve`] gives the
@@ -20,11 +22,13 @@ mod growth;
 mod guest;
 mod leases;
 mod log;
+mod lun_logins;
 mod metadata_owner;
 pub mod mirror;
 mod missing;
 mod monitor;
 pub mod overwrite;
+mod reservation;
 mod rollback;
 pub mod upload;
 mod worker;
@@ -83,6 +87,7 @@ pub struct Storage {
 enum StorageSubject {
     Domain(DomainId),
     LeasesOn(DomainId),
+    ReservationOn(DomainId),
     Job(JobId),
     /// The right to close and reopen the VM's disks.
     DisksOf(VmId),
@@ -93,6 +98,8 @@ enum StorageSubject {
     Drill(Seq),
     /// The removal of unused mounts and screenshots.
     BackupCleanup,
+    /// The logout of sessions with the former password of a registered LUN.
+    LunSessions,
 }
 
 /// A thread's claim on its subjects, released on drop however the thread ends.
@@ -183,6 +190,8 @@ impl Storage {
         let leases = Task::new("storage-leases", 4 * POLL_INTERVAL, self.clone(), |it| it.watch_leases().boxed());
         driver.spawn(leases.real_time());
         driver.spawn(Task::new("storage-report", POLL_INTERVAL, self.clone(), |it| monitor::report(it).boxed()));
+        let logins = Task::new("lun-logins", lun_logins::INTERVAL, self.clone(), |it| lun_logins::maintain(it).boxed());
+        driver.spawn(logins.real_time());
         start_planners(driver, &self.log.cluster);
     }
 
@@ -222,6 +231,9 @@ impl Storage {
         }
         for (&id, _) in state.domains.iter().filter(|(_, domain)| monitor::concerns(state, domain, own)) {
             self.start(vec![StorageSubject::Domain(id)], move |storage| monitor::watch(storage, id));
+        }
+        for (&id, _) in state.domains.iter().filter(|(id, _)| reservation::concerns(state, **id, own)) {
+            self.start(vec![StorageSubject::ReservationOn(id)], move |storage| reservation::watch(storage, id));
         }
         // Release attempts without a thread: those of an earlier hostd, or those whose response was lost.
         for (&token, attempt) in state.attempts.iter().filter(|(_, attempt)| attempt.host == own) {
@@ -298,6 +310,7 @@ impl Storage {
                     text,
                 ));
             }
+            alarms.extend(reservation::alarms(self, state, *id, name));
             // Without any path, the domain has the alarm above.
             if let Some(paths) = self.paths(*id).filter(|paths| paths.is_degraded() && paths.active > 0) {
                 let host = state.hosts.get(&self.log.host()).map(|host| host.name.clone()).unwrap_or_default();

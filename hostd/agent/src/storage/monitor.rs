@@ -15,7 +15,7 @@ use storage::{Error, Result};
 
 use super::metadata_owner::MetadataOwner;
 use super::rollback::RollbackCheck;
-use super::{Storage, locked};
+use super::{Storage, locked, lun_logins};
 use crate::background::{Pass, PassResult};
 use crate::power::secrets;
 use crate::text;
@@ -45,6 +45,10 @@ pub(super) struct DomainHealth {
     pub(super) paths: Option<PathCount>,
     /// A multipath map of the domain that queues I/O forever.
     pub(super) unlimited_queue: Option<String>,
+    /// The name of a host that this host has failed to evict, and the error.
+    pub(super) eviction_error: Option<(String, String)>,
+    /// Why this host has not registered again since its eviction.
+    pub(super) lockout: Option<String>,
     /// The volumes that have no file.
     pub(super) missing: BTreeSet<VolumeId>,
 }
@@ -165,13 +169,7 @@ fn probe(
     paths: &mut lun::PathCheck,
 ) -> Result<Option<Space>> {
     if let DomainPlace::Block { iscsi: Some(target), .. } = &domain.place {
-        let shares_sessions = |other: &Domain| matches!(&other.place, DomainPlace::Block { iscsi: Some(it), .. } if (&it.target, &it.user) == (&target.target, &target.user));
-        let password_of = |(other, domain): (&DomainId, &Domain)| match *other == id {
-            true => password.get(storage, id, domain),
-            false => PasswordCache::default().get(storage, *other, domain),
-        };
-        let passwords = || state.domains.iter().filter(|(_, other)| shares_sessions(other)).map(password_of).collect();
-        storage::iscsi::end_sessions_with_old_password(target, &passwords);
+        lun_logins::end_stale_sessions(storage, state, target, Some((id, password)));
     }
     let medium = medium::connect(&domain.place, &|| password.get(storage, id, domain), &storage.mounts(), Access::Use)?;
     let store = Store { id, medium, layout: domain.layout.clone() };

@@ -83,6 +83,7 @@ metrics! {
     storage_probe_seconds: GaugeVec["domain"] = "quorate_storage_probe_seconds", "Duration of this host's last probe read of a storage domain.";
     storage_bytes: IntGaugeVec["domain", "kind"] = "quorate_storage_bytes", "Size and free space of a storage domain.";
     storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the most degraded LUN of a block domain.";
+    storage_registered: IntGaugeVec["domain"] = "quorate_storage_registered", "1 if this host's key is on all LUNs of a block domain that uses reservations, and they are reserved.";
     storage_stale_writes: IntGaugeVec["domain"] = "quorate_storage_stale_writes", "Storage operations rejected because of a stale fencing token.";
 
     tasks: IntGaugeVec["kind", "state"] = "quorate_tasks", "Active tasks of the site, and finished ones whose result the state retains.";

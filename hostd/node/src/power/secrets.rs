@@ -1,5 +1,5 @@
-//! Secrets of fence devices, iSCSI domains, webhooks, directories, TOTP, backup repositories and the site certificate. The log stores them
-//! encrypted with the [`encryption`] keys, which only voters have.
+//! Secrets of fence devices, iSCSI domains and LUNs, webhooks, directories, TOTP, backup repositories and the site
+//! certificate. The log stores them encrypted with the [`encryption`] keys, which only voters have.
 //!
 //! The host that receives a password from a user has the leader encrypt it. A host with a power order has a voter
 //! decrypt it.
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use statemachine::fencing;
 use statemachine::ids::{HostId, Seq, VmId};
 use statemachine::state::{FenceDevice, Sealed};
-use statemachine::storage::DomainId;
+use statemachine::storage::{DiskId, DomainId};
 
 use super::agents::Device;
 use crate::cluster::Cluster;
@@ -120,6 +120,8 @@ pub(crate) enum SecretsRequest {
     Repository(String),
     /// Decrypt the secrets of a guest that the caller runs or receives.
     Guest { vm: VmId, ciphertexts: [Vec<u8>; 3] },
+    /// Decrypt the CHAP password of a registered LUN, to whose target any host may log in.
+    Lun(DiskId),
 }
 
 pub(crate) fn load_keys(member: &Member) -> Result<SecretKeys, String> {
@@ -142,6 +144,7 @@ pub(super) fn decrypt(member: &Member, host: HostId, devices: &[FenceDevice]) ->
 const NO_HOST: HostId = HostId(0);
 pub const WEBHOOK: &str = "webhook";
 pub const DOMAIN: &str = "domain";
+pub const LUN: &str = "lun";
 pub const DIRECTORY: &str = "directory";
 pub const TOTP: &str = "totp";
 pub const CERTIFICATE: &str = "certificate";
@@ -206,9 +209,18 @@ pub async fn fetch(cluster: &dyn Cluster, host: HostId, order: Seq) -> Result<Ve
 
 /// The CHAP password of a storage domain, from the leader.
 pub async fn of_domain(cluster: &dyn Cluster, domain: DomainId) -> Result<String, String> {
+    chap_password(cluster, SecretsRequest::Domain(domain)).await
+}
+
+/// The CHAP password of a registered LUN, from the leader.
+pub async fn of_lun(cluster: &dyn Cluster, lun: DiskId) -> Result<String, String> {
+    chap_password(cluster, SecretsRequest::Lun(lun)).await
+}
+
+async fn chap_password(cluster: &dyn Cluster, request: SecretsRequest) -> Result<String, String> {
     let leader = lease::leader(*cluster.leadership().borrow(), cluster.host())
         .ok_or("cannot fetch the CHAP password: no leader is known")?;
-    let body = serde_json::to_vec(&SecretsRequest::Domain(domain)).map_err(|error| error.to_string())?;
+    let body = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
     let response = cluster.peer_call(leader, kind::SECRETS, Bytes::from(body), REQUEST_TIMEOUT).await;
     serde_json::from_slice(&response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }
@@ -297,6 +309,15 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
                 DOMAIN,
                 &id.to_string(),
                 &sealed.ok_or("the storage domain has no CHAP password")?,
+            )?)
+        }
+        SecretsRequest::Lun(id) => {
+            let sealed = member.fold().state.luns.get(&id).and_then(|lun| lun.secret.clone());
+            serde_json::to_vec(&open_named(
+                member,
+                LUN,
+                &id.to_string(),
+                &sealed.ok_or("the LUN has no CHAP password")?,
             )?)
         }
         SecretsRequest::Open { host, order } => {

@@ -69,7 +69,10 @@ async fn of_snapshot(call: Call) -> Result<Vec<Value>> {
     match all.iter().find(|it| it.id.to_string() == call.parent.id()) {
         Some(snapshot) => disks_of(&call, snapshot).await,
         // The active snapshot is the VM itself.
-        None => call.all_where("disks", |it| it["_vms"].elements().contains(&call.parent["_vm_name"])).await,
+        None => {
+            let is_of_vm = |it: &Value| it["_vms"].elements().contains(&call.parent["_vm_name"]);
+            call.all_where("disks", |it| is_of_vm(it) && !super::luns::is_lun(it)).await
+        }
     }
 }
 
@@ -115,7 +118,7 @@ async fn selected(call: &Call, disks: &[Value]) -> Result<Vec<Value>> {
 }
 
 pub(super) async fn find(call: &Call, id: &str) -> Result<Value> {
-    let mut disks = call.all_where("disks", |_| true).await?;
+    let mut disks = call.all_where("disks", |it| !super::luns::is_lun(it)).await?;
     // The layer of a snapshot on another branch is in no disk's chain, so the other disks are searched too.
     disks.sort_by_key(|disk| disk["_layers"].elements().iter().all(|layer| layer != id));
     for disk in &disks {

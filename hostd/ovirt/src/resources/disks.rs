@@ -1,4 +1,4 @@
-//! Disks on storage domains.
+//! Disks on storage domains. The collection also has the direct LUNs of [`luns`].
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use statemachine::view::VmStatus;
 
 use super::disk_profiles::PROFILE;
 use super::vm::Vm;
-use super::{MIB, ZERO_ID, annotation, data_centers, disk_profiles, storage_domains};
+use super::{MIB, ZERO_ID, annotation, data_centers, disk_profiles, luns, storage_domains};
 use crate::call::{Call, is_blank, with_prefix};
 use crate::collection::Collection;
 use crate::search::Field::{Choice, Number, Text};
@@ -134,11 +134,15 @@ async fn list(call: Call) -> Result<Vec<Value>> {
             all.push(render(&call, disk, annotations.get(&format!("disk/{}", disk.id)).unwrap_or(&&none)).await?);
         }
     }
+    all.extend(luns::list(&call).await?);
     Ok(all)
 }
 
 async fn get(call: Call) -> Result<Value> {
-    let disk: DiskView = call.read_item(&format!("disks/{}", encoded(call.item.id()))).await?;
+    let disk: DiskView = match call.read_item(&format!("disks/{}", encoded(call.item.id()))).await {
+        Err(fault @ Fault { status: 403 | 404, .. }) => return luns::find(&call, call.item.id()).await?.ok_or(fault),
+        found => found?,
+    };
     if disk.content == DiskContent::Variables {
         return Err(Fault::not_found("disk", call.item.id()));
     }
@@ -172,14 +176,16 @@ pub(super) async fn read_domain(call: &Call, disk: &str) -> Result<Option<String
 }
 
 async fn read_target(call: &Call) -> Result<String> {
+    if luns::is_lun(&call.item) {
+        return Err(Fault::bad_request("a direct LUN cannot be copied or moved; copy its data in a guest"));
+    }
     read_domain(call, "").await?.ok_or_else(|| call.input.missing("storage_domain"))
 }
 
 pub(super) async fn add(call: Call) -> Result<String> {
     let input = &call.input;
     if input.has("lun_storage/logical_units/logical_unit") {
-        // A LUN has no size in the request, and the table has the real reason to reject it.
-        call.finish_input()?;
+        return luns::add(call).await;
     }
     let is_iso = input.choice("content_type", &[("data", false), ("iso", true)])?.unwrap_or(false);
     let is_cow = input.choice("format", FORMATS)?;
@@ -222,6 +228,9 @@ pub(super) async fn add(call: Call) -> Result<String> {
 }
 
 pub(super) async fn update(call: Call) -> Result {
+    if luns::is_lun(&call.item) {
+        return luns::update(call).await;
+    }
     let (input, path) = (&call.input, format!("disks/{}", call.item.id()));
     // Ansible sends its defaults for these with every change, and then moves the disk with a separate request.
     input.accept_hints(&["format", "sparse", "storage_domains"]);
@@ -247,9 +256,15 @@ async fn remove(call: Call) -> Result {
     let id = call.item.id();
     if let [Value::String(name)] = call.item["_vms"].elements() {
         let vm = Vm::load(&call, name).await?;
-        if vm.status == VmStatus::Down && vm.device_of(id).is_some() {
+        if vm.status == VmStatus::Down && (vm.device_of(id).is_some() || luns::is_lun(&call.item)) {
             return super::vm::attachments::delete_disk(&call, &vm, id).await;
         }
+    }
+    if luns::is_lun(&call.item) {
+        return match call.item["_vms"].elements().first().and_then(Value::as_str) {
+            Some(vm) => Err(Fault::conflict(format!("the LUN is attached to VM {vm}; detach it first"))),
+            None => luns::delete(&call, &call.item).await,
+        };
     }
     if call.item["_vms"].elements().is_empty() {
         return delete_detached(&call, id).await;

@@ -24,6 +24,7 @@ mod hosts;
 mod instance_types;
 mod jobs;
 mod labels;
+mod luns;
 mod mac_pools;
 mod memberships;
 mod network_usages;

@@ -49,8 +49,16 @@ async fn list(call: Call) -> Result<Vec<Value>> {
 }
 
 /// A snapshot gets its id only when its job ends.
-pub(super) async fn take(call: &Call, vm: &str, body: Value) -> Result<SnapshotView> {
+pub(super) async fn take(call: &Call, vm: &str, mut body: Value) -> Result<SnapshotView> {
     let name = body["name"].clone();
+    // oVirt leaves direct LUNs out, whereas Quorate needs the other disks named.
+    if body["disks"].is_null() && body["memory"] != true {
+        let known = super::vm::Vm::load(call, vm).await?;
+        let is_lun = |path: &str| statemachine::storage::direct_lun_wwid(path).is_some();
+        if known.spec.disks.iter().any(|disk| is_lun(&disk.path) && !disk.read_only && !disk.shareable) {
+            body["disks"] = known.own_disks().collect();
+        }
+    }
     call.run_job("POST", &format!("vms/{vm}/snapshots"), body).await?;
     let found = views(call, vm).await?.into_iter().find(|it| name == it.name);
     found.ok_or_else(|| Fault::conflict("the snapshot was deleted right after it was taken"))

@@ -129,7 +129,7 @@ fn thresholds(input: &Input) -> Result<Value> {
 }
 
 /// oVirt repeats a LUN for each portal. Returns `place` and `password`.
-fn block_storage(storage: &Input, is_iscsi: bool) -> Result<Value> {
+pub(super) fn block_storage(storage: &Input, is_iscsi: bool) -> Result<Value> {
     let (mut luns, mut portals, mut logins) = (Vec::new(), Vec::new(), Vec::new());
     let units = ["logical_units/logical_unit", "volume_group/logical_units/logical_unit"].map(|it| storage.each(it));
     // A LUN that is in use is rejected all the same.

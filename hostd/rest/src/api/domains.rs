@@ -3,7 +3,7 @@
 use hostd_api::read::ReadQuery;
 use hostd_api::storage::{
     DomainAdd, DomainExtend, DomainFound, DomainGrow, DomainImport, DomainPatch, DomainPortals, DomainRemove,
-    DomainView, IscsiDiscovery, IscsiTargets,
+    DomainReservations, DomainReservationsSet, DomainView, IscsiDiscovery, IscsiTargets,
 };
 use hostd_api::write::WriteResponse;
 
@@ -57,6 +57,16 @@ routes! {
     PUT "/v1/storage/{domain}/portals" [Administer]
     set_portals(writer, domain: Path, body: Body<DomainPortals>) -> WriteResponse
         => domains::set_portals(&writer, &domain, body.portals).await?;
+
+    /// Whether the domain's LUNs are reserved, and the registration of each host.
+    GET "/v1/storage/{domain}/reservations" [Read]
+    reservations(reader, domain: Path, query: Query<ReadQuery>) -> Item<DomainReservations>
+        => domains::reservations(&reader, &domain, &query).await?;
+
+    /// Turns the SCSI-3 persistent reservations of a block domain on or off. The release class `storage` needs them.
+    PUT "/v1/storage/{domain}/reservations" [Administer]
+    set_reservations(writer, domain: Path, body: Body<DomainReservationsSet>) -> WriteResponse
+        => domains::set_reservations(&writer, &domain, body.enabled).await?;
 
     /// Discovers the iSCSI targets that a portal offers to the receiving host.
     POST "/v1/iscsi-discoveries" [Administer]

@@ -37,6 +37,7 @@ mod inbound;
 mod instance_types;
 mod jobs;
 mod list;
+mod luns;
 mod migrations;
 mod monitoring;
 mod networks;
@@ -175,6 +176,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         projects::ROUTES,
         instance_types::ROUTES,
         host_devices::ROUTES,
+        luns::ROUTES,
         backups::ROUTES,
         drills::ROUTES,
         repositories::ROUTES,

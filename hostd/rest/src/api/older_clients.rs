@@ -86,7 +86,7 @@ const CPU_MODEL: &[Addition] = &[
 ];
 
 const DISK: &[Addition] = &[
-    Fields(V0_4, &["no_backup"]),
+    Fields(V0_4, &["no_backup", "passthrough"]),
     Fields(V0_3, &["serial"]),
     Fields(V0_2, &["discard", "block_size", "bus"]),
     Inside("bus", &[Values(V0_3, &["sata"], "scsi")]),

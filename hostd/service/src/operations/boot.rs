@@ -6,7 +6,7 @@ use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::rows::Message;
-use statemachine::state::{ReleaseClass, Vm};
+use statemachine::state::Vm;
 use statemachine::storage::disks_of;
 use statemachine::{State, VmId};
 
@@ -29,7 +29,6 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     let (name, spec, able) = (vm.name.clone(), spec.clone(), host.able.clone());
     let own = host.member.own();
     let mut ha_warnings = protection::warnings(&host.member, &fold.state, vm);
-    ha_warnings.extend(waits_for_operator(vm));
     ha_warnings.extend(missing_labels(&fold.state, id, vm));
     ha_warnings.extend(network_alarms::of_vm(&fold.state, id, vm));
     ha_warnings.extend(network_alarms::limited_nics(&fold.state, id, vm));
@@ -79,24 +78,4 @@ fn missing_labels(state: &State, id: VmId, vm: &Vm) -> Option<Message> {
          remove them and use tags"
     );
     Some(Message::new("labels-on-no-host", [("vm", name.clone()), ("labels", labels)], text))
-}
-
-/// The release class `storage` is accepted for compatibility, but nothing produces evidence for it.
-fn waits_for_operator(vm: &Vm) -> Option<Message> {
-    let name = &vm.name;
-    let is_defined = vm.spec.release_class() == ReleaseClass::Storage;
-    // A running VM keeps the class with which it was started.
-    let is_running = vm.permit.is_some_and(|permit| permit.release == ReleaseClass::Storage);
-    let change = format!("run `quorate vm set {name} --ha true --release lease`");
-    let fix = match (is_defined, is_running) {
-        (false, false) => return None,
-        (true, false) => change,
-        (true, true) => format!("{change}, then stop and start the VM"),
-        (false, true) => "stop and start the VM, which still has the class with which it was started".to_owned(),
-    };
-    let text = format!(
-        "release class `storage` is not implemented: if its host becomes unreachable, {name} waits for an operator \
-         (`quorate host fence HOST --confirm-off`); for automatic failover, {fix}"
-    );
-    Some(Message::new("release-storage-not-implemented", [("vm", name.clone())], text))
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{
-    DomainAdd, DomainFound, DomainImport, DomainPatch, DomainRemove, DomainView, IscsiDiscovery, IscsiTargets, find,
+    DomainAdd, DomainFound, DomainImport, DomainPatch, DomainRemove, DomainReservations, DomainView, IscsiDiscovery,
+    IscsiTargets, find,
 };
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, SecretText};
@@ -22,11 +23,12 @@ use statemachine::{State, codec};
 use storage::import::DiscoveredDomain;
 use storage::medium::{self, Access, Medium};
 use storage::metadata::{self, Head};
+use storage::reservation::DomainLuns;
 use storage::store::Store;
 use storage::volume_group;
 
 use super::project_access::selected;
-use super::{FilteredReader, Writer, import_notes};
+use super::{FilteredReader, Reader, Writer, import_notes};
 use crate::auth::Right;
 use crate::power::secrets;
 use crate::storage::{READ_BY_ALL, apart};
@@ -207,6 +209,8 @@ pub async fn import(
                 "the domain changed during the import, so it is still in use".to_owned(),
             ));
         }
+        // The reservation of a site that has not detached the domain would reject this site's writes.
+        DomainLuns::of(&medium)?.clear()?;
         let store = ovirt.map_or(Ok(store), |ovirt| ovirt.take_over(site, &mut description, &volumes))?;
         Ok((store, description))
     };
@@ -346,6 +350,17 @@ pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<Wri
 pub async fn set_portals(writer: &Writer, name: &str, portals: Vec<String>) -> Result<WriteResponse, Problem> {
     let domain = writer.domain(name).await?;
     writer.write(StorageCommand::DomainSetPortals { domain, portals }.into()).await
+}
+
+pub async fn reservations(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<DomainReservations>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let item = DomainReservations::of(&fold.state, find::domain(&fold.state, name)?);
+    Ok(Item { applied_seq: fold.head.seq, item })
+}
+
+pub async fn set_reservations(writer: &Writer, name: &str, is_enabled: bool) -> Result<WriteResponse, Problem> {
+    let domain = writer.domain(name).await?;
+    writer.write(StorageCommand::DomainSetReservations { domain, is_enabled }.into()).await
 }
 
 /// This host resizes the volume group. The others rescan when the log has the new sizes.

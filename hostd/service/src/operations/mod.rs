@@ -47,6 +47,7 @@ pub mod inbound;
 pub mod instance_types;
 pub mod jobs;
 mod layer2_overlays;
+pub mod luns;
 pub mod memory_dump;
 pub mod migrations;
 pub mod monitoring;

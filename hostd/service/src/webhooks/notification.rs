@@ -53,7 +53,7 @@ impl<'a> Notification<'a> {
     pub fn severity(&self) -> Severity {
         let reason = self.event.data.get("reason").and_then(|reason| reason.as_str());
         match (self.event.kind.as_str(), reason) {
-            ("HostUnreachable" | "HostFenced" | "VmObservedDiskFault", _) => Severity::Error,
+            ("HostUnreachable" | "HostFenced" | "HostEvicted" | "VmObservedDiskFault", _) => Severity::Error,
             ("VmObservedExit", Some("guest_powered_off" | "powered_off")) => Severity::Normal,
             ("VmObservedExit", _) => Severity::Error,
             ("HostSuspected" | "HostRebooted" | "SiteRecovered" | "VmFailedOver" | "VmObservedUnwell", _) => {

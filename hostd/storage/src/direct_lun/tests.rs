@@ -133,3 +133,36 @@ fn a_domain_cannot_take_the_lun_of_a_vm_by_another_name() {
     }
     check("dev/sdc").unwrap();
 }
+
+#[test]
+fn a_preflight_check_starts_a_slow_login_and_does_not_wait_for_it() {
+    let host = FakeHost::new("touch hung; touch denied");
+    let script = r#"case "$*" in *--login)
+        while [ -e "$PWD/hung" ]; do sleep 0.05; done
+        [ ! -e denied ] || { echo "authorization failure" >&2; exit 24; }
+        session 1 192.0.2.1 3260 ;;
+        esac"#;
+    host.program("iscsiadm", script);
+    let target =
+        statemachine::storage::Iscsi { portal: "192.0.2.1:3260".to_owned(), target: "iqn.a".to_owned(), user: None };
+    let log_in = |access| {
+        login::ensure_on(&host.system, WWID, &target, || unreachable!(), access).map_err(|error| error.to_string())
+    };
+    for _ in 0..2 {
+        assert!(log_in(Access::Look).unwrap_err().contains("is logging in to iSCSI target iqn.a"));
+    }
+    assert!(host.calls().iter().filter(|call| call.ends_with("--login")).count() <= 1, "{:?}", host.calls());
+    host.sh("rm hung");
+    assert!((0..120).any(|_| log_in(Access::Look).unwrap_err().contains("authorization failure")));
+    assert!(log_in(Access::Use).unwrap_err().contains("authorization failure"));
+    host.sh("rm denied");
+    assert!((0..120).any(|_| log_in(Access::Look).is_ok()));
+    assert_eq!(log_in(Access::Use), Ok(()));
+}
+
+#[test]
+fn sizes_are_those_of_the_multipath_maps_and_absent_for_a_missing_lun() {
+    let host = host_with(MAP);
+    let size = Some(host.system.device("dm-0").bytes());
+    assert_eq!(sizes_on(&host.system, &[WWID, "36001405aabbccde", "36001405AABBCCDD"]), [size, None, size]);
+}

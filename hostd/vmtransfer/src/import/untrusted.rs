@@ -133,6 +133,8 @@ impl SettingFilter<'_> {
             bus: _,
             serial: _,
             no_backup: _,
+            // It is valid only for a direct LUN, which needs an admin of the site.
+            passthrough: _,
             // An upload replaces the path. Otherwise `site::check_paths` and the hosts' `allowed_paths` limit it.
             path: _,
         } = disk;

@@ -131,6 +131,7 @@ fn infrastructure(state: &State) -> Commands {
         (name, _) in repositories => "Backup.RepositoryRemove" {"name": name};
         (domain, it) in domains
             => "Storage.DomainRemove" {"domain": domain, "force": it.phase == DomainPhase::Uninitialized};
+        (domain, _) in domain_reservations => "Storage.DomainSetReservations" {"domain": domain, "is_enabled": false};
         (domain, _) in domains => "Storage.DomainChange" {"domain": domain, "change": {"phase": "detached"}};
         (project, _) in projects => "Project.Remove" {"project": project};
         (user, _) in users => "UserRemove" {"user": user};
@@ -138,6 +139,7 @@ fn infrastructure(state: &State) -> Commands {
         (name, _) in custom_roles => "Inventory.CustomRoleRemove" {"name": name};
         (name, _) in instance_types => "Inventory.InstanceTypeRemove" {"name": name};
         (name, _) in device_mappings => "HostDevice.DeleteMapping" {"name": name};
+        (lun, _) in luns => "Lun.Delete" {"lun": lun};
         (name, _) in webhooks => "WebhookRemove" {"name": name};
         _ in api_addresses => "Inbound.ApiSet" {};
         _ in site_certificates => "Auth.CertificateRemove" null;

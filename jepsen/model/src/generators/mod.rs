@@ -5,6 +5,7 @@ mod backups;
 mod draw;
 mod host_devices;
 mod hosts;
+mod luns;
 mod networks;
 mod projects;
 mod storage;
@@ -69,6 +70,7 @@ pub const AREAS: &[&[Generator]] = &[
     access::GENERATORS,
     projects::GENERATORS,
     host_devices::GENERATORS,
+    luns::GENERATORS,
     vm_imports::GENERATORS,
 ];
 

@@ -21,6 +21,8 @@ generators! { draw;
         => {"domain": draw.domain_where(|it| it.place.is_block())?, "extents": [4000 + draw.below(1000)]};
     "Storage.DomainSetPortals" Infrastructure 3
         => {"domain": draw.domain_where(|it| it.place.is_block())?, "portals": ["192.0.2.201:3260"]};
+    "Storage.DomainSetReservations" Infrastructure 2
+        => {"domain": draw.domain_where(|it| it.place.is_block())?, "is_enabled": draw.flag()};
     "Storage.DomainChange" Infrastructure 6 => (match draw.domain_where(|it| it.phase != DomainPhase::Active) {
         Some(domain) => json!({"domain": domain, "change": {"phase": "active"}}),
         None => json!({"domain": draw.domain()?, "change": {

@@ -11,6 +11,7 @@ use crate::reasons;
 use crate::rejection::Rejection;
 use crate::scheduler::FreeDevices;
 use crate::state::{DeviceBooking, HostDevices, State, Vm, VmSpec};
+use crate::storage::passthrough::held_passthrough_disk;
 
 /// The bookings on the host that the scheduler has chosen. `None` for a guest that needs none.
 pub(in crate::decide) fn book(
@@ -29,6 +30,9 @@ pub(in crate::decide) fn book(
 }
 
 pub(in crate::decide) fn check_can_save(state: &State, vm: &Vm) -> Result<(), Rejection> {
+    if let Some(disk) = held_passthrough_disk(vm) {
+        return Err(wrong_state(vm, reasons::passthrough_blocks_saving(&disk)));
+    }
     let Some(id) = state.held_host_device(vm) else { return Ok(()) };
     let why = match state.first_host_device(&vm.spec) {
         Some(_) => reasons::host_device_blocks_saving(&id),

@@ -59,6 +59,7 @@ const REVOCATIONS: &[Revocation] = &[
     guest_access::definitions,
     replicas,
     super::vm_import::after_site_restore,
+    luns,
 ];
 
 impl SiteRestore<'_> {
@@ -156,6 +157,7 @@ const _: fn(&State) = |state| {
         projects: _, owners: _, project_objects: _, required_groups: _, device_mappings: _, repository_settings: _,
         group_schedules: _, extended_rules: _, address_sets: _, overlay_options: _, profile_options: _,
         vm_imports: _, further_addresses: _,
+        luns: _,
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,
@@ -177,7 +179,7 @@ const _: fn(&State) = |state| {
         disk_overwrites: _,
         lost_template_domains: _, recreated_disks: _, copy_statuses: _, backup_task_options: _,
         object_protections: _, backup_groups: _, unplanned_failovers: _, unreadable_repositories: _,
-        failover_settings: _, failover_confirmations: _,
+        failover_settings: _, failover_confirmations: _, domain_reservations: _, registrations: _,
         restored_sites: _, claim_checks: _, annotations: _, remembered_order: _, open_volumes: _, permit_index: _,
     } = state;
 };
@@ -229,6 +231,15 @@ fn longer_retention(one: BackupRetention, other: BackupRetention) -> BackupReten
         monthly: one.monthly.max(other.monthly),
         yearly: one.yearly.max(other.yearly),
     }
+}
+
+/// The arrays do not go back in time, so a former target or CHAP password must not return.
+fn luns(state: &State, newest: &State) -> Vec<Event> {
+    let removed = state.luns.iter().filter(|(id, _)| !newest.luns.contains(id));
+    let removed = removed.map(|(id, known)| crate::event::LunRemoved { lun: *id, name: known.name.clone() }.into());
+    let defined = newest.luns.iter().filter(|(id, later)| state.luns.get(id) != Some(later));
+    let defined = defined.map(|(id, later)| crate::event::LunDefined { lun: *id, definition: later.clone() }.into());
+    removed.chain(defined).collect()
 }
 
 /// Other sites have acted on the newest claims, so older roles must not return. Planned failovers end.

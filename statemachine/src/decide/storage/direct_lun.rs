@@ -9,13 +9,16 @@ use crate::ids::{DomainId, VmId};
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{State, VmSpec, Volume};
-use crate::storage::DomainPlace;
 use crate::storage::direct_lun::{DIRECT_LUN_LEVEL, direct_lun_wwid, wwid_in_name};
+use crate::storage::{Domain, DomainPlace};
 
 pub(in crate::decide) fn check_events(context: &Context<'_>, events: &[Event]) -> RuleResult {
     events.iter().try_for_each(|event| match event {
         Event::DomainDefined(e) => check_domain(context.state, e.domain, &e.definition.place),
         _ if records_definition(context) => Ok(()),
+        Event::DiskDefined(e) if context.state.luns.contains(&e.disk) && !context.state.disks.contains(&e.disk) => {
+            Err(validate::invalid("id", reasons::LUN_ID_IN_USE))
+        }
         Event::VmDefined(e) => check_spec(context, e.vm, &e.spec),
         Event::VmSpecChanged(e) => check_spec(context, e.vm, &e.spec),
         // The leader creates the VMs of a pool, so the LUN would outlast the admin's decision to attach it.
@@ -27,7 +30,7 @@ pub(in crate::decide) fn check_events(context: &Context<'_>, events: &[Event]) -
 }
 
 /// A finished job or an imported domain must be recorded in any case. Of two VMs with one LUN, only one then starts.
-fn records_definition(context: &Context<'_>) -> bool {
+pub(super) fn records_definition(context: &Context<'_>) -> bool {
     match &context.request.command {
         Command::Storage(command) if matches!(**command, StorageCommand::DomainStock { .. }) => true,
         _ => matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_)),
@@ -49,8 +52,7 @@ pub(super) fn check_spec(context: &Context<'_>, id: VmId, spec: &VmSpec) -> Rule
             }
             // No `allowed_paths` limits which LUNs a WWID reaches.
             permission::require_site_admin(context, reasons::DIRECT_LUN_NEEDS_SITE_ADMIN)?;
-            let has_lun = |place| lun_names(place).iter().any(|name| wwid_in_name(name).as_ref() == Some(&wwid));
-            if let Some(domain) = state.domains.values().find(|domain| has_lun(&domain.place)) {
+            if let Some(domain) = domain_with(state, &wwid) {
                 return Err(validate::invalid("disk path", reasons::lun_of_domain(&wwid, &domain.name)));
             }
         }
@@ -82,11 +84,20 @@ fn lun_names(place: &DomainPlace) -> &[String] {
     if let DomainPlace::Block { luns, .. } = place { luns } else { &[] }
 }
 
+/// The domain that names this LUN by its WWID.
+pub(super) fn domain_with<'a>(state: &'a State, wwid: &str) -> Option<&'a Domain> {
+    let is_same = |name: &String| wwid_in_name(name).is_some_and(|other| other.eq_ignore_ascii_case(wwid));
+    state.domains.values().find(|domain| lun_names(&domain.place).iter().any(is_same))
+}
+
 fn check_domain(state: &State, id: DomainId, place: &DomainPlace) -> RuleResult {
     let known = state.domains.get(&id).map_or(&[][..], |domain| lun_names(&domain.place));
     for wwid in lun_names(place).iter().filter(|name| !known.contains(name)).filter_map(|name| wwid_in_name(name)) {
         if let Some((_, vm)) = state.direct_luns().find(|(other, _)| other.eq_ignore_ascii_case(&wwid)) {
             return Err(validate::invalid("lun", reasons::lun_of_vm(&wwid, &vm.name)));
+        }
+        if let Some((_, lun)) = state.lun_with_wwid(&wwid) {
+            return Err(validate::invalid("lun", reasons::lun_registered(&wwid, &lun.name)));
         }
     }
     Ok(())

@@ -5,9 +5,9 @@
 //!                              ^-----------------------------------------'
 //! ```
 
-use super::RuleResult;
 use super::draft::{Draft, new_name, state_error};
 use super::job::{self, JobRequest};
+use super::{RuleResult, registered_lun};
 use crate::command::DomainChange;
 use crate::decide::project::placement;
 use crate::decide::validate;
@@ -98,9 +98,11 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
                 }
             }
             if let Some(iscsi) = iscsi {
-                check_portals(iscsi)?;
-                check_argument("iSCSI target", &iscsi.target)?;
-                iscsi.user.iter().try_for_each(|user| check_argument("CHAP user", user))?;
+                check_iscsi(iscsi)?;
+                let known = draft.state.domains.get(&id).map(|domain| &domain.place);
+                if !matches!(known, Some(DomainPlace::Block { iscsi: Some(known), .. }) if known == iscsi) {
+                    registered_lun::check_user_of_luns(&draft.state, None, iscsi)?;
+                }
             }
         }
     }
@@ -108,6 +110,12 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
         Some((_, other)) => Err(state_error(EntityKind::Domain, &other.name, reasons::LOCATION_IN_USE)),
         None => Ok(()),
     }
+}
+
+pub(super) fn check_iscsi(iscsi: &Iscsi) -> RuleResult {
+    check_portals(iscsi)?;
+    check_argument("iSCSI target", &iscsi.target)?;
+    iscsi.user.iter().try_for_each(|user| check_argument("CHAP user", user))
 }
 
 fn check_portals(iscsi: &Iscsi) -> RuleResult {
@@ -216,6 +224,9 @@ fn next_phase(draft: &Draft<'_>, id: DomainId, domain: &Domain, wanted: DomainPh
         (_, Uninitialized) => Err(validate::invalid("phase", reasons::DOMAIN_PHASE_INVALID)),
         (_, Active) => Ok(Active),
         (_, Maintenance) => check_unused(draft, id, domain).map(|()| Maintenance),
+        (_, Detaching | Detached) if draft.state.domain_reservations.contains(&id) => {
+            Err(state_error(EntityKind::Domain, &domain.name, reasons::reservations_prevent_detach(&domain.name)))
+        }
         (_, Detaching | Detached) => {
             check_unused(draft, id, domain)?;
             super::backup::live::check_detachable(&draft.state, id)?;

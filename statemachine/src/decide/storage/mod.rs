@@ -20,7 +20,10 @@ mod job;
 pub(super) mod mirror;
 mod outcome;
 mod overwrite;
+pub(super) mod passthrough;
 mod pool;
+pub(super) mod registered_lun;
+mod reservation;
 mod snapshot;
 mod snapshot_disks;
 mod template;
@@ -57,6 +60,7 @@ command_table! {
     DomainRemove { domain, force }: level 11, role Admin => domain::remove(draft, *domain, *force);
     DomainSetPortals { domain, portals }: level 12, role Admin => domain::set_portals(draft, *domain, portals);
     DomainGrow { domain, extents }: level 12, role Admin => domain::grow(draft, *domain, extents);
+    DomainSetReservations { domain, is_enabled }: level 13, role Admin => reservation::set(draft, *domain, *is_enabled);
     DomainSweep { domain }: level 11, role Leader => domain::sweep(draft, *domain);
 
     DiskCreate { disk, from: from @ DiskOrigin::Blank }:
@@ -131,6 +135,8 @@ command_table! {
     JobCancel { job }:
         level 11, role AdminOrLeader, permission DiskManage if is_create_job(*job), scope job(*job)
         => job::cancel(draft, *job);
+    Report { host, report: report @ StorageReport::Reservation { .. } }: level 13, role Host(*host)
+        => handle_report(draft, *host, report);
     Report { host, report }: level 11, role Host(*host) => handle_report(draft, *host, report);
 }
 
@@ -173,6 +179,7 @@ fn handle_report(draft: &mut Draft<'_>, host: HostId, report: &StorageReport) ->
         StorageReport::Progress { token, progress } => attempt::progress(draft, host, *token, *progress),
         StorageReport::Grow { volume, bytes } => attempt::grow(draft, host, *volume, *bytes),
         StorageReport::Synchronized { token } => mirror::synchronized(draft, host, *token),
+        StorageReport::Reservation { domain, report } => reservation::report(draft, host, *domain, report),
         StorageReport::Ended { token, outcome } => outcome::ended(draft, host, *token, outcome),
     }
 }

@@ -8,7 +8,8 @@ use crate::first_boot::{self, FirstBootError};
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{
-    Disk, DiskFormat, FirstBoot, Interface, MigrationPolicy, Nic, OsKind, RateLimit, ReleaseClass, VmSpec, Volume,
+    BlockSize, Disk, DiskBus, DiskFormat, FirstBoot, Interface, MigrationPolicy, Nic, OsKind, RateLimit, ReleaseClass,
+    VmSpec, Volume,
 };
 use crate::storage::direct_lun::{direct_lun_wwid, is_wwid, normalize_direct_luns};
 
@@ -332,6 +333,7 @@ fn disks(disks: &[Disk]) -> Result<(), Rejection> {
         identity::disk_serial(disk)?;
         image(disk)?;
         bus(disk)?;
+        passthrough(disk)?;
         disk.rate_limit.as_ref().map_or(Ok(()), rate_limit)?;
         let clashes = |other: &Disk| disk.volumes().any(|volume| other.volumes().any(|held| held.clashes(&volume)));
         let before = &disks[..index];
@@ -362,6 +364,15 @@ fn bus(disk: &Disk) -> Result<(), Rejection> {
     }
     let why = reasons::sata_disk_invalid(&disk.id);
     Err(invalid("disk bus", why))
+}
+
+/// The guest gets the LUN's block size, because 512 is indistinguishable from the default.
+fn passthrough(disk: &Disk) -> Result<(), Rejection> {
+    let is_scsi_lun = direct_lun_wwid(&disk.path).is_some() && disk.bus == DiskBus::Scsi;
+    if disk.passthrough && (!is_scsi_lun || disk.read_only || disk.block_size == BlockSize::B4096) {
+        return Err(invalid("disk passthrough", reasons::passthrough_invalid(&disk.id)));
+    }
+    Ok(())
 }
 
 /// Validates the format and the backing chain of a disk.

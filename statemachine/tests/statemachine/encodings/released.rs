@@ -35,6 +35,8 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::DiskOverwrite", "Event::DiskOverwriteBegan"),
     ("StateEntry::FailoverSetting", "Event::FailoverProfileChanged"),
     ("StateEntry::FailoverConfirmation", "Event::HostFailoverConfirmed"),
+    ("StateEntry::DomainReservations", "Event::DomainReservationsChanged"),
+    ("StateEntry::Registration", "Event::HostRegistrationGranted"),
     ("StateEntry::RecreatedDisk", "Event::DiskRecreated"),
     ("StateEntry::RepositorySettings", "Event::RepositoryConfigured"),
     ("StateEntry::UnplannedFailover", "Event::FailoverPointRecorded"),
@@ -55,6 +57,7 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::ProfileOptions", "Event::ProfileOptionsChanged"),
     ("StateEntry::FurtherAddresses", "Event::FurtherAddressesChanged"),
     ("StateEntry::VmImport", "Event::VmImportChanged"),
+    ("StateEntry::Lun", "Event::LunDefined"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

@@ -11,6 +11,7 @@ mod moves;
 mod oracle;
 mod overwrite;
 mod recovery;
+pub mod reservations;
 mod resize;
 mod rules;
 mod site;

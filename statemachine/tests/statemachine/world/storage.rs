@@ -183,5 +183,6 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
         C::SnapshotCreatePartial { vm, name: None, note: name(), memory: false, disks: [disk].into() },
         C::SnapshotRemoveDisk { vm, snapshot, disk },
         C::DiskRemoveWithSnapshots { disk },
+        C::DomainSetReservations { domain, is_enabled: true },
     ]
 }

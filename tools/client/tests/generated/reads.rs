@@ -59,6 +59,7 @@
     ("/v1/site-import-runs", round_trip::<List<SiteImportRunView>>),
     ("/v1/vm-imports", round_trip::<List<VmImportView>>),
     ("/v1/state/digest", round_trip::<StateDigest>),
+    ("/v1/luns", round_trip::<List<LunView>>),
     ("/v1/storage", round_trip::<List<DomainView>>),
     ("/v1/tasks", round_trip::<List<TaskView>>),
     ("/v1/pools", round_trip::<List<PoolView>>),

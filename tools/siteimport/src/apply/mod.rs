@@ -42,7 +42,10 @@ pub async fn apply(source: &impl Source, target: &Target, plan: &SiteImportPlan,
     let planned = plan.objects.iter().map(|it| (placeholder(&it.kind, &it.id), it)).collect();
     let applier = Applier { source, target, reporter, planned, ids: RefCell::default() };
     // The VMs of a shared disk would each create it.
-    let is_independent = |it: &Draft| matches!(&it.action, Action::Vm(vm) if vm.disks.iter().all(|(disk, _)| disk["shareable"] != "true"));
+    let is_independent = |it: &Draft| match &it.action {
+        Action::Vm(vm) => vm.luns.is_empty() && vm.disks.iter().all(|(disk, _)| disk["shareable"] != "true"),
+        _ => false,
+    };
     for batch in drafts.chunk_by(|a, b| is_independent(a) && is_independent(b)) {
         futures::stream::iter(batch).for_each_concurrent(PARALLEL_VMS, |draft| applier.report(draft)).await;
     }

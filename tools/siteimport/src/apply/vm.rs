@@ -11,7 +11,7 @@ use crate::inventory::{items, put, take};
 use crate::plan::digest;
 use crate::plan::draft::{Draft, VmRequests};
 use crate::plan::site::annotations;
-use crate::record::{self, Record};
+use crate::record::{self, ImportedLun, Record};
 use crate::{Error, Result, Source};
 
 /// The VM's annotation with the digest of the requests that have been sent for it.
@@ -47,7 +47,12 @@ impl<S: Source> Applier<'_, S> {
             Some(_) => return Err(Error::failed("its cutover has begun meanwhile; run apply again")),
         }
         self.reporter.activity(&draft.object.name, "creating", 0, 0);
-        record::begin(self.source, self.target, vm, requests.body.text("name"), &disks, &missing).await?;
+        let luns = requests.luns.iter().map(|lun| ImportedLun {
+            wwid: lun.wwid.to_ascii_lowercase(),
+            is_shareable: lun.disk["shareable"] == true,
+        });
+        let name = requests.body.text("name");
+        record::begin(self.source, self.target, vm, name, &disks, &missing, luns.collect()).await?;
         self.bind(draft, id);
         let former = record.iter().flat_map(|it| it.progress.disks.keys()).filter(|it| !disks.contains(it));
         let written = async {
@@ -82,6 +87,35 @@ impl<S: Source> Applier<'_, S> {
         Ok(())
     }
 
+    /// Detaches the direct LUNs that the VM no longer has on the source, which may have given them to another VM.
+    async fn detach_former_luns(&self, path: &str, attached: &[Value], requests: &VmRequests) -> Result {
+        let wanted = requests.attachments();
+        for former in attached.iter().map(Tree::id).filter(|id| wanted.iter().all(|(disk, _)| disk.id() != *id)) {
+            if if_found(self.get(&format!("disks/{former}")).await)?.is_some_and(|it| it["storage_type"] == "lun") {
+                self.target.ovirt("DELETE", &format!("{path}/{former}"), &Value::Null).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn define_lun(&self, lun: &Value) -> Result {
+        let path = format!("disks/{}", lun.id());
+        match if_found(self.get(&path).await)? {
+            Some(_) => self.target.ovirt("PUT", &path, lun).await.map(drop),
+            None => self.target.ovirt("POST", "disks", lun).await.map(drop),
+        }
+    }
+
+    async fn define_image(&self, disk: &Value) -> Result {
+        let mut disk = self.resolved(disk)?;
+        if !self.ensure_disk(&disk).await? {
+            let id = take(&mut disk, "id");
+            ["storage_domains", "format", "sparse"].iter().for_each(|path| drop(take(&mut disk, path)));
+            self.target.ovirt("PUT", &format!("disks/{}", id.as_str().unwrap_or_default()), &disk).await?;
+        }
+        Ok(())
+    }
+
     /// Gives the VM `id` its settings and devices. The disks that it lacks are created empty.
     pub(super) async fn define_vm(&self, id: &str, requests: &VmRequests, exists: bool) -> Result {
         let (path, mut body) = (format!("vms/{id}"), self.resolved(&requests.body)?);
@@ -97,12 +131,11 @@ impl<S: Source> Applier<'_, S> {
         }
         let attachments = format!("{path}/diskattachments");
         let attached = if exists { items(self.get(&attachments).await?) } else { Vec::new() };
-        for (disk, attachment) in &requests.disks {
-            let mut disk = self.resolved(disk)?;
-            if !self.ensure_disk(&disk).await? {
-                let id = take(&mut disk, "id");
-                ["storage_domains", "format", "sparse"].iter().for_each(|path| drop(take(&mut disk, path)));
-                self.target.ovirt("PUT", &format!("disks/{}", id.as_str().unwrap_or_default()), &disk).await?;
+        self.detach_former_luns(&attachments, &attached, requests).await?;
+        for (disk, attachment) in requests.attachments() {
+            match disk["lun_storage"].is_null() {
+                true => self.define_image(disk).await?,
+                false => self.define_lun(disk).await?,
             }
             match attached.iter().find(|it| it.id() == attachment.text("disk/id")) {
                 Some(it) => self.target.ovirt("PUT", &format!("{attachments}/{}", it.id()), attachment).await?,

@@ -4,8 +4,9 @@ use hostd_api::site_import::PlanResult;
 use ovirt::Tree;
 use serde_json::{Value, json};
 
-use super::draft::{Draft, Request, VmRequests};
+use super::draft::{Draft, LunRequests, Request, VmRequests};
 use super::infrastructure::{data_center_of, owner};
+use super::luns;
 use super::networks::lost_isolation;
 use super::planner::{Planner, Rule};
 use super::site::name_of;
@@ -80,7 +81,13 @@ pub(super) fn all(planner: &mut Planner<'_>, draft: &mut Draft, of: Owner<'_>) -
         )
     });
     for it in attachments {
-        requests.disks.extend(attachment(planner, draft, of, it)?);
+        let Some((disk, body)) = attachment(planner, draft, of, it)? else { continue };
+        if luns::is_lun(&disk) {
+            let (position, wwid) = (requests.disks.len() + requests.luns.len(), luns::unit(&disk).id().to_owned());
+            requests.luns.push(LunRequests { position, wwid, disk, attachment: body });
+        } else {
+            requests.disks.push((disk, body));
+        }
     }
     let mut nics: Vec<_> = below("nics").iter().collect();
     nics.sort_by_key(|it| (it.text("name").len(), it.text("name")));
@@ -118,14 +125,17 @@ pub(super) fn all(planner: &mut Planner<'_>, draft: &mut Draft, of: Owner<'_>) -
     Ok(requests)
 }
 
-fn attachment(planner: &Planner<'_>, draft: &mut Draft, of: Owner<'_>, it: &Value) -> Rule<Option<(Value, Value)>> {
+fn attachment(planner: &mut Planner<'_>, draft: &mut Draft, of: Owner<'_>, it: &Value) -> Rule<Option<(Value, Value)>> {
     let object = planner.source.find("disks", it.id());
     if object.is_null() {
         return Err(format!("the source does not list its disk {}", it.id()));
     }
     let name = name_of("disk", object);
-    if !object["lun_storage"].is_null() || !["", "image"].contains(&object.text("storage_type")) {
-        let why = "a direct LUN or an external volume is not copied; attach a LUN with `quorate vm hotplug` and the path lun:WWID";
+    let is_lun = luns::is_lun(object);
+    let is_supported =
+        if is_lun { of.collection == "vms" } else { ["", "image"].contains(&object.text("storage_type")) };
+    if !is_supported {
+        let why = "an external volume, or the direct LUN of a template, is not copied";
         draft.warn(PlanResult::Dropped, &format!("disks/{name}"), why);
         return Ok(None);
     }
@@ -137,7 +147,8 @@ fn attachment(planner: &Planner<'_>, draft: &mut Draft, of: Owner<'_>, it: &Valu
         return Err(format!("disk {name} is attached to several VMs, as during a backup; detach its snapshot first"));
     }
     let prefix = format!("disks/{name}/");
-    let disk = disk(planner, draft, &prefix, object)?;
+    let disk =
+        if is_lun { luns::disk(planner, draft, &prefix, object)? } else { disk(planner, draft, &prefix, object)? };
     let domain = planner.site_id(disk.text("storage_domains/storage_domain/id"));
     if planner.site.by_id("storage_domain", domain).is_some_and(|it| owner(it) != data_center_of(planner, of.cluster)) {
         return Err(format!(

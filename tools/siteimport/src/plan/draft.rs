@@ -68,11 +68,32 @@ pub(crate) struct VmRequests {
     pub(crate) body: Value,
     /// Each disk and its attachment.
     pub(crate) disks: Vec<(Value, Value)>,
+    /// The direct LUNs are not in `disks`, because no copy may write to them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) luns: Vec<LunRequests>,
     /// With paths below the VM.
     pub(crate) devices: Vec<Request>,
     pub(crate) template: Option<String>,
     pub(crate) definition: String,
     pub(crate) enables_tracking: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct LunRequests {
+    /// Among all disks of the VM.
+    pub(crate) position: usize,
+    pub(crate) wwid: String,
+    pub(crate) disk: Value,
+    pub(crate) attachment: Value,
+}
+
+impl VmRequests {
+    /// Each image or direct LUN with its attachment, in the order in which the guest must see them.
+    pub(crate) fn attachments(&self) -> Vec<(&Value, &Value)> {
+        let mut all: Vec<_> = self.disks.iter().map(|(disk, attachment)| (disk, attachment)).collect();
+        self.luns.iter().for_each(|lun| all.insert(lun.position, (&lun.disk, &lun.attachment)));
+        all
+    }
 }
 
 /// Each can be repeated. Two items are the same if they agree in the elements `key`.

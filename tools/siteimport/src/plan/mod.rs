@@ -10,6 +10,7 @@ pub(crate) mod draft;
 mod file;
 mod groups;
 mod infrastructure;
+mod luns;
 mod networks;
 mod planner;
 mod settings;

@@ -208,16 +208,65 @@ fn a_profile_is_not_merged_with_one_that_has_no_filter() {
     assert!(creation.existing.is_none() && creation.body["name"] != "web");
 }
 
-#[test]
-fn a_direct_lun_skips_its_vm_until_the_operator_has_seen_it() {
+fn case_with_lun(unit: Value) -> Case {
     let mut case = Case::new();
+    case.set("disks", "lun_storage", json!({"id": "3600", "logical_units": {"logical_unit": [unit]}}));
+    case
+}
+
+#[test]
+fn a_direct_lun_is_attached_and_never_copied() {
+    let planned = case_with_lun(json!({"id": "3600"})).plan();
+    let [lun] = &planned.vm().luns[..] else { panic!("{:?}", planned.vm()) };
+    assert_eq!((&*lun.wwid, lun.disk.id(), lun.attachment.text("disk/id")), ("3600", "d", "d"));
+    assert!(planned.vm().disks.is_empty() && !planned.draft("v").object.skip);
+    assert_eq!(planned.draft("v").object.copy_bytes, Some(0));
+}
+
+#[test]
+fn a_direct_lun_gets_its_connection_in_a_manual_step_unless_it_uses_fibre_channel() {
+    let has_step = |planned: &Planned| planned.0.manual_steps.iter().any(|it| it.contains("quorate lun set 3600"));
+    // No engine reports the CHAP user, and a recent one lists no target either.
+    for unit in [json!({"id": "3600"}), json!({"id": "3600", "address": "192.0.2.7", "target": "iqn.a"})] {
+        let planned = case_with_lun(unit).plan();
+        assert_eq!(planned.vm().luns[0].disk["lun_storage"]["logical_units"]["logical_unit"], json!([{"id": "3600"}]));
+        assert!(has_step(&planned), "{:?}", planned.0.manual_steps);
+    }
+    let mut case = case_with_lun(json!({"id": "3600"}));
+    case.set("disks", "lun_storage/type", "fcp");
+    assert!(!has_step(&case.plan()));
+}
+
+#[test]
+fn a_direct_lun_keeps_its_position_among_the_images() {
+    let mut case = Case::new();
+    for (id, bootable) in [("spare", "false"), ("system", "true")] {
+        case.add("disks", json!({"id": id, "name": id, "lun_storage": {"id": format!("3600{id}")}}));
+        case.add("vms/v/diskattachments", json!({"id": id, "interface": "virtio", "bootable": bootable}));
+    }
+    // `add` has counted the earlier attachments again.
+    case.source.disk_users.clear();
+    let planned = case.plan();
+    let order: Vec<_> = planned.vm().attachments().into_iter().map(|(disk, _)| disk.id()).collect();
+    assert_eq!(order, ["system", "d", "spare"]);
+}
+
+#[test]
+fn a_direct_lun_that_this_site_has_as_another_disk_drops_its_vm() {
+    let mut case = case_with_lun(json!({"id": "3600"}));
+    case.site.push(("disk", json!({"id": "other", "name": "other", "lun_storage": {"id": "3600"}})));
+    assert_eq!(case.plan().draft("v").object.result, PlanResult::Dropped);
+}
+
+#[test]
+fn a_direct_lun_with_scsi_passthrough_skips_its_vm_until_the_operator_has_seen_it() {
+    let mut case = case_with_lun(json!({"id": "3600"}));
     case.previous = case.plan().0;
-    case.set("disks", "lun_storage/id", "3600");
+    case.set("disks", "sgio", "unfiltered");
     case.previous = case.plan().0;
     let vm = case.previous.objects.iter_mut().find(|it| it.id == "v").unwrap();
     assert!(std::mem::take(&mut vm.skip));
-    let planned = case.plan();
-    assert!(!planned.draft("v").object.skip && planned.vm().disks.is_empty());
+    assert!(!case.plan().draft("v").object.skip);
 }
 
 #[test]

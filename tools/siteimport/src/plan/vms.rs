@@ -41,7 +41,7 @@ pub(super) fn unattached_disks(planner: &mut Planner<'_>) {
     for disk in source.list("disks").iter().filter(|it| !users.contains_key(it.id())) {
         planner.one(Draft::of("disk", disk), |planner, draft| {
             match disk.text("content_type") {
-                _ if !disk["lun_storage"].is_null() => return Err("a direct LUN is not copied".to_owned()),
+                _ if super::luns::is_lun(disk) => return super::luns::unattached(planner, draft, disk),
                 "" | "data" | "iso" => {}
                 other => return Err(format!("it is the engine's own, with the content {other}")),
             }

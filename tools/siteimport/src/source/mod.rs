@@ -107,7 +107,10 @@ pub struct SourceVm {
     pub last_run: String,
     /// Changes with the virtual hardware, but not with [`SourceVm::connections`] or the size of a disk.
     pub definition: String,
+    /// Without the direct LUNs.
     pub disks: Vec<SourceDisk>,
+    /// The ids of all its disks and direct LUNs, active or not.
+    pub attachments: BTreeSet<Uuid>,
     pub connections: Connections,
 }
 

@@ -32,6 +32,7 @@ fn requests_round_trip() {
         Call::Run { epoch: 42, deadline_ns: Some(7), started_marker: "/started/42".into() },
         Call::PlugDisk { config: Box::new(DiskConfig { id: "data".into(), slot: Some(3), ..Default::default() }) },
         Call::DiskFiles { epoch: 41, disk: "data".into() },
+        Call::AttachScsi { disk: "data".into() },
         Call::Unplug { id: "data".into(), force: true },
         Call::SetLink { nic: "lan".into(), up: false },
     ] {

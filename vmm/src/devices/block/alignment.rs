@@ -20,9 +20,15 @@ const STATX_DIO_READ_ALIGN: StatxFlags = StatxFlags::from_bits_retain(0x2_0000);
 /// file position.
 pub(super) fn probe(file: &File, bytes: u64) -> Option<usize> {
     let mut buffer = AlignedBuffer::new(ALIGNMENTS[1])?;
-    let can_read = |offset, len: usize| file.read_at(&mut buffer.bytes_mut()[..len], offset).is_ok();
+    let can_read = |offset, len: usize| is_aligned(file.read_at(&mut buffer.bytes_mut()[..len], offset));
     let first_data = || seek(file, SeekFrom::Data(0)).ok();
     choose(can_read, reported_alignment(file), first_data).filter(|alignment| *alignment as u64 <= bytes)
+}
+
+/// The kernel checks the alignment before the I/O. A storage error, such as a failed path or a reservation conflict,
+/// must not disable O_DIRECT: the page cache would then acknowledge writes that the storage rejects.
+fn is_aligned(read: std::io::Result<usize>) -> bool {
+    !read.is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP | libc::ENOSYS)))
 }
 
 /// The alignment that the kernel reports as required, if it reports one.
@@ -61,6 +67,20 @@ fn choose(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_storage_error_does_not_disable_direct_io() {
+        for errno in [libc::EIO, libc::EBADE] {
+            for block in ALIGNMENTS {
+                let error = |len| std::io::Error::from_raw_os_error(if len < block { libc::EINVAL } else { errno });
+                assert_eq!(choose(|_, len| is_aligned(Err(error(len))), None, || None), Some(block));
+            }
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let write_only = File::create(dir.path().join("disk")).unwrap();
+        write_only.set_len(8192).unwrap();
+        assert!(probe(&write_only, 8192).is_some());
+    }
 
     /// Covers the storage that `with_xfs` cannot: file systems without `STATX_DIOALIGN`, and NFS.
     #[test]

@@ -92,11 +92,17 @@ pub(crate) enum ScsiIdentity {
     Quorate,
     /// QEMU's vendor and product, with the whole serial number. See [`DiskConfig::qemu_identity`].
     Qemu { serial: String },
+    /// That of the LUN. See [`DiskConfig::passthrough`].
+    Passthrough,
 }
 
 impl From<&DiskConfig> for ScsiIdentity {
     fn from(disk: &DiskConfig) -> Self {
-        if disk.qemu_identity { Self::Qemu { serial: disk.serial.clone() } } else { Self::Quorate }
+        match disk {
+            DiskConfig { passthrough: true, .. } => Self::Passthrough,
+            DiskConfig { qemu_identity: true, serial, .. } => Self::Qemu { serial: serial.clone() },
+            _ => Self::Quorate,
+        }
     }
 }
 

@@ -65,6 +65,13 @@ impl Block {
             }
             (opened, _) => opened?,
         };
+        // The page cache would acknowledge a write that a reservation forbids.
+        if identity == ScsiIdentity::Passthrough && disk.facts.is_device && disk.direct.is_none() {
+            let source = std::io::Error::other(
+                "the LUN does not support direct I/O with this block size; attach it without `passthrough`",
+            );
+            return Err(BlockError::Open { disk: config.name, path: config.path, source });
+        }
         let geometry = Geometry::on(&config, &disk.facts);
         let (facts, direct) = (disk.facts, disk.direct);
         let backend = disk.into_backend(&config.name)?;

@@ -115,12 +115,16 @@ pub(super) fn guest_with_policy(policy: OnError) -> (Guest, FaultInjector) {
     guest_with_injector(|config| config.on_error = policy)
 }
 
-pub(super) fn guest_with_injector(change: impl FnOnce(&mut BlockConfig)) -> (Guest, FaultInjector) {
+pub(super) fn faulty_backend() -> (Box<dyn Backend>, FaultInjector) {
     let state = Arc::new(Mutex::new(FaultState::default()));
     let completions = EventFd::new(EFD_NONBLOCK).unwrap();
     let injector = FaultInjector { state: state.clone(), wakeup: completions.try_clone().unwrap() };
-    let backend = FaultyBackend { state, ended: Vec::new(), completions };
-    let mut guest = guest_on_with(Box::new(backend), change);
+    (Box::new(FaultyBackend { state, ended: Vec::new(), completions }), injector)
+}
+
+pub(super) fn guest_with_injector(change: impl FnOnce(&mut BlockConfig)) -> (Guest, FaultInjector) {
+    let (backend, injector) = faulty_backend();
+    let mut guest = guest_on_with(backend, change);
     guest.driver.start();
     (guest, injector)
 }

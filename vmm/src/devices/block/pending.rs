@@ -41,6 +41,8 @@ pub(super) struct Pending {
     /// The part that was prepared last, in bytes of the request's data.
     pub(super) part: Range<u64>,
     pub(super) retries: u32,
+    /// A reservation conflict is retried once.
+    pub(super) has_conflicted: bool,
     pub(super) in_flight: bool,
     /// The device was reset, so the request must not be completed to the driver.
     pub(super) orphan: bool,
@@ -100,6 +102,7 @@ impl Pending {
             done: 0,
             part: 0..0,
             retries: 0,
+            has_conflicted: false,
             in_flight: false,
             orphan: false,
             write_through,

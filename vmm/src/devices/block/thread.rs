@@ -3,6 +3,7 @@
 //! The thread waits for commands, doorbells, completions and the gate. It never blocks on storage, so it stays
 //! responsive when the disk hangs. Opening a file can hang, so the caller does that.
 
+use std::fs::File;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
@@ -70,6 +71,8 @@ pub(super) enum Command {
     SetProfile(DiskProfile),
     Activate(Box<Setup>),
     AttachSata(Arc<sata::Controller>),
+    /// hostd's socket for the commands of a passthrough disk.
+    AttachScsi(File),
     /// A device reset, with its sequence number.
     Reset(u64),
     /// The caller waits until `until`.
@@ -292,6 +295,7 @@ impl DiskThread {
         if let Some(backend) = self.engine.backend() {
             fds.push(readable(backend.completions()));
         }
+        fds.extend(self.engine.awaited_socket().map(readable));
         let waited = match self.engine.in_flight() {
             0 => self.driver_poll.wait(&mut fds, timeout),
             1 => self.storage_poll.wait(&mut fds, timeout),
@@ -338,6 +342,10 @@ impl DiskThread {
                 self.engine.restore(unfinished);
             }
             Command::AttachSata(controller) => self.engine.attach_sata(controller),
+            Command::AttachScsi(socket) => {
+                let attached = self.engine.attach_scsi(socket);
+                self.handle_driver_error(attached);
+            }
             Command::Reset(number) => {
                 self.active = None;
                 self.engine.reset();
@@ -479,6 +487,11 @@ impl BlockHandle {
         let (reply, served) = channel();
         self.link.send(Command::AwaitPass(reply)).unwrap();
         served.recv().unwrap();
+    }
+
+    /// Returns false if the disk has ended.
+    pub(crate) fn attach_scsi(&self, socket: File) -> bool {
+        self.link.send(Command::AttachScsi(socket)).is_ok()
     }
 
     /// Retries the failed requests, if any.

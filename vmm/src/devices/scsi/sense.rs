@@ -11,6 +11,7 @@ const MEDIUM_ERROR: u8 = 3;
 const ILLEGAL_REQUEST: u8 = 5;
 const UNIT_ATTENTION: u8 = 6;
 const DATA_PROTECT: u8 = 7;
+const ABORTED_COMMAND: u8 = 0x0b;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -27,6 +28,7 @@ impl Sense {
     pub const NO_MEDIUM: Self = Self::new(NOT_READY, 0x3a, 0);
     pub const MEDIUM_MAY_HAVE_CHANGED: Self = Self::new(UNIT_ATTENTION, 0x28, 0);
     pub(crate) const CAPACITY_CHANGED: Self = Self::new(UNIT_ATTENTION, 0x2a, 9);
+    pub(crate) const COMMUNICATION_FAILURE: Self = Self::new(ABORTED_COMMAND, 0x08, 0);
     pub const UNWRITABLE: Self = Self::new(MEDIUM_ERROR, 0x0c, 0);
     pub const UNREADABLE: Self = Self::new(MEDIUM_ERROR, 0x11, 0);
     pub const UNKNOWN_COMMAND: Self = Self::new(ILLEGAL_REQUEST, 0x20, 0);

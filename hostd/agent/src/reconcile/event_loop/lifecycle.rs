@@ -133,6 +133,7 @@ impl ReconcileLoop {
                 self.adopt(vm, found);
             }
             WorkResult::Forgotten => {
+                self.unclear.remove(&vm);
                 self.guests.remove(&vm);
                 self.monitors.remove(&vm);
             }
@@ -142,6 +143,7 @@ impl ReconcileLoop {
 
     /// Adopts a VM that was found on the host.
     pub(super) fn adopt(&mut self, vm: VmId, found: RunDirStatus) {
+        self.unclear.remove(&vm);
         match found {
             RunDirStatus::Alive { release, incoming: Some(migration), .. } => {
                 tracing::info!(%vm, %migration, "adopted an incoming guest");
@@ -166,6 +168,7 @@ impl ReconcileLoop {
             // Nothing ran: the epoch may still be started.
             RunDirStatus::NeverRan { .. } | RunDirStatus::Nothing => {}
             RunDirStatus::Unclear(why) => {
+                self.unclear.insert(vm);
                 tracing::warn!(%vm, "cannot determine the state of this VM yet: {why}");
                 if self.busy.insert(vm) {
                     self.spawn_work(vm, self.context.processes.look_again(vm));

@@ -14,6 +14,7 @@ mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -46,6 +47,7 @@ pub struct Reconciler {
     pub(super) processes: Arc<dyn Processes>,
     pub(super) stop_timers: StopTimers,
     pub(super) grant: watch::Receiver<Option<ConfirmedGrant>>,
+    pub(super) knows_all_guests: Arc<AtomicBool>,
     pub(super) publish: watch::Sender<Arc<Vec<GuestView>>>,
     pub(super) going_down: watch::Receiver<Arc<BTreeSet<VmId>>>,
     pub(super) shutdown: CancellationToken,
@@ -62,6 +64,8 @@ struct ReconcileLoop {
     vms_with_files: BTreeSet<VmId>,
     /// Deleted VMs whose files are being removed.
     purging: BTreeSet<VmId>,
+    /// The VMs that may have a process although they are not in `guests`.
+    unclear: BTreeSet<VmId>,
     monitors: BTreeMap<VmId, Monitor>,
     /// The tasks of outgoing migrations and suspends.
     transfers: BTreeMap<VmId, (MigrationId, AbortHandle)>,
@@ -99,6 +103,7 @@ impl Reconciler {
             suspended: discovered.suspended,
             vms_with_files,
             purging: BTreeSet::new(),
+            unclear: BTreeSet::new(),
             monitors: BTreeMap::new(),
             transfers: BTreeMap::new(),
             busy: BTreeSet::new(),

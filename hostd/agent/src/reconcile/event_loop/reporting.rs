@@ -88,5 +88,7 @@ impl ReconcileLoop {
             }
             changed
         });
+        let knows_all = self.unclear.iter().all(|vm| self.guests.contains_key(vm));
+        self.context.knows_all_guests.store(knows_all, std::sync::atomic::Ordering::Release);
     }
 }

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 use statemachine::state::{Annotations, Discard, Disk, DiskBus};
-use statemachine::storage::DISK_PREFIX;
+use statemachine::storage::{DISK_PREFIX, LUN_PREFIX};
 
 use super::{Vm, boot, snapshot_disks};
 use crate::call::{Call, with_prefix};
 use crate::collection::Collection;
-use crate::resources::{backups, disk_profiles, disks, name_in};
+use crate::resources::{backups, disk_profiles, disks, luns, name_in};
 use crate::site::{id_of, if_visible};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
@@ -35,11 +35,7 @@ pub(in crate::resources) fn interface_in(annotations: &Annotations, device: &Dis
 }
 
 pub(super) fn collection() -> Collection {
-    Collection::new("vms/*/diskattachments", "disk_attachment", list)
-        .constants(json!({"uses_scsi_reservation": false}))
-        .on_add(add)
-        .on_update(update)
-        .on_remove(remove)
+    Collection::new("vms/*/diskattachments", "disk_attachment", list).on_add(add).on_update(update).on_remove(remove)
 }
 
 /// `kind` is `vm` or `template`. A disk that is a file of the hosts has no resource of its own.
@@ -51,6 +47,7 @@ pub(in crate::resources) fn render(owner: &Value, kind: &str, device: &Disk, is_
     json!({
         "id": disk.id(), "disk": disk, "_device": device, "active": true, "bootable": is_bootable,
         "interface": name_in(BUSES, device.bus), "read_only": device.read_only,
+        "uses_scsi_reservation": device.passthrough,
         "pass_discard": device.discard == Discard::Unmap, kind: reference(&format!("{kind}s"), owner.id()),
     })
 }
@@ -62,8 +59,24 @@ async fn list(call: Call) -> Result<Vec<Value>> {
         render(&call.parent, "vm", device, is_bootable).merged(json!({"interface": interface(&vm, device)}))
     };
     let mut all: Vec<_> = vm.spec.disks.iter().map(|it| render(it, Some(it) == bootable)).collect();
+    for (attachment, device) in all.iter_mut().zip(&vm.spec.disks) {
+        if let Some(id) = luns::id_of_path(&call, &device.path).await? {
+            (attachment["id"], attachment["disk"]) = (id.as_str().into(), reference("disks", &id));
+        }
+    }
     for (id, text) in with_prefix(&vm.annotations, INACTIVE_PREFIX).collect::<Vec<_>>() {
         let Ok(mut device) = serde_json::from_str::<Disk>(text) else { continue };
+        if let Some(lun) = luns::find(&call, id).await? {
+            (device.path, device.shareable) = (lun.text("_path").to_owned(), lun["shareable"] == true);
+            if luns::is_inactive_in(&lun, &vm) && all.iter().all(|it| it.id() != id) {
+                let is_bootable = vm.annotation(&boot::bootable_key(&device.id)) == Some("true");
+                let inactive = json!({"id": id, "active": false});
+                let mut attachment = render(&device, is_bootable).merged(inactive);
+                attachment["disk"] = reference("disks", id);
+                all.push(attachment);
+            }
+            continue;
+        }
         // The disk confirms the attachment, because the VM's admin could name any disk here.
         let is_confirmed = id.parse::<uuid::Uuid>().is_ok()
             && call.annotations(&format!("disk/{id}")).await?.contains_key(&confirmation_key(&vm));
@@ -85,6 +98,11 @@ fn confirmation_key(vm: &Vm) -> String {
 
 async fn confirm_inactive(call: &Call, vm: &Vm, disk: &str, is_inactive: bool) -> Result {
     let was_inactive = vm.annotation(&format!("{INACTIVE_PREFIX}{disk}")).is_some();
+    if (is_inactive || was_inactive)
+        && let Some(lun) = luns::find(call, disk).await?
+    {
+        return luns::set_inactive(call, &lun, vm, is_inactive).await;
+    }
     let value = (is_inactive || was_inactive).then_some(if is_inactive { "true" } else { "" });
     call.patch(&format!("disks/{disk}/annotations"), json!({"values": {confirmation_key(vm): value}})).await
 }
@@ -105,6 +123,7 @@ impl Attachment {
 
     fn read(mut self, call: &Call) -> Result<Attachment> {
         let (input, device) = (&call.input, &mut self.device);
+        device.passthrough = input.flag("uses_scsi_reservation")?.unwrap_or(device.passthrough);
         let is_ide = input.peek("interface").as_str().is_some_and(|name| name.trim().eq_ignore_ascii_case("ide"));
         if let Some(bus) = input.choice("interface", BUSES)? {
             device.slot = device.slot.filter(|_| bus == device.bus);
@@ -124,7 +143,9 @@ impl Attachment {
         let patch = match (vm.spec.disks.iter().find(|it| it.path == device.path), is_active) {
             (None, true) => {
                 device.id = vm.free_device_id(&device.id);
-                device.rate_limit = disk_profiles::rate_limit(call, id).await?.or(device.rate_limit);
+                if !device.path.starts_with(LUN_PREFIX) {
+                    device.rate_limit = disk_profiles::rate_limit(call, id).await?.or(device.rate_limit);
+                }
                 // The guest names its disks by their slots, but another device may have taken this one.
                 let (spec, disks) = (&vm.spec, vm.spec.disks.iter().map(|it| it.slot));
                 let mut taken =
@@ -134,7 +155,9 @@ impl Attachment {
                 json!({"plug": {"disks": [device]}})
             }
             (Some(current), true) if *current != device => {
-                vm.require_stopped("the interface, `read_only` and `pass_discard` of an active disk")?;
+                vm.require_stopped(
+                    "the interface, `read_only`, `pass_discard` and `uses_scsi_reservation` of an active disk",
+                )?;
                 let disks: Vec<_> = vm.spec.disks.iter().map(|it| if it == current { &device } else { it }).collect();
                 json!({"spec": {"disks": disks}})
             }
@@ -176,13 +199,20 @@ async fn update_disk(call: &Call, disk: Value) -> Result {
 }
 
 async fn add(call: Call) -> Result<String> {
+    let follows_sgio = !call.input.has("uses_scsi_reservation");
     let attachment = Attachment { device: Disk::raw("", ""), is_active: true, is_bootable: false, is_ide: false };
     let (mut attachment, snapshot) = (attachment.read(&call)?, call.input.uuid("disk/snapshot/id")?);
     let existing = match call.input.peek("disk/id").as_str() {
-        Some(id) if call.input.has("disk/provisioned_size") => if_visible(call.lookup("disks", id).await)?,
+        Some(id) if call.input.has("disk/provisioned_size") || call.input.has("disk/lun_storage") => {
+            if_visible(call.lookup("disks", id).await)?
+        }
         Some(id) => Some(call.lookup("disks", id).await?),
         None => None,
     };
+    let is_lun = existing.as_ref().map_or(call.input.has("disk/lun_storage"), luns::is_lun);
+    if attachment.device.passthrough && !is_lun {
+        return Err(call.input.invalid("uses_scsi_reservation", "must be false, because the disk is not a direct LUN"));
+    }
     call.input.accept_hints(&["id"]);
     call.finish_input_except("disk")?;
     let is_new = existing.is_none() || snapshot.is_some();
@@ -201,17 +231,22 @@ async fn add(call: Call) -> Result<String> {
         None => disks::add(call.part("disk", disks::constants())).await?,
     };
     call.input.take("disk");
-    if let Some(job) =
-        call.read_item::<Value>(&format!("disks/{id}")).await?["job"].as_u64().filter(|_| existing.is_none())
-    {
+    let lun = if is_lun { luns::find(&call, &id).await? } else { None };
+    let path = format!("{}/{id}", if lun.is_some() { "luns" } else { "disks" });
+    if let Some(job) = call.read_item::<Value>(&path).await?["job"].as_u64().filter(|_| existing.is_none()) {
         call.finish_job(statemachine::Seq(job)).await?;
     }
     let (device, shown) = (&mut attachment.device, existing.as_ref().map_or(&*id, Tree::id).to_owned());
     // Guests and CSI drivers find an oVirt disk by this serial number.
     (device.id, device.path, device.serial) =
         (format!("disk-{id:.8}"), format!("{DISK_PREFIX}{id}"), Some(shown.clone()));
+    if let Some(lun) = lun {
+        (device.path, device.shareable) = (lun.text("_path").to_owned(), lun["shareable"] == true);
+        device.passthrough |=
+            follows_sgio && lun["sgio"] == "unfiltered" && device.bus == DiskBus::Scsi && !device.read_only;
+    }
     match attachment.write(&call, &Vm::load(&call, call.parent.id()).await?, &id).await {
-        Err(fault) if is_new => Err(call.undo_creation(&format!("disks/{id}"), fault).await),
+        Err(fault) if is_new => Err(call.undo_creation(&path, fault).await),
         written => written.map(|()| shown),
     }
 }
@@ -239,19 +274,22 @@ async fn detach(call: &Call, vm: &Vm, id: &str, device: Option<&Disk>) -> Result
 /// Detaches and deletes a disk.
 pub(in crate::resources) async fn delete_disk(call: &Call, vm: &Vm, id: &str) -> Result {
     // Otherwise the deletion would fail after the disk is detached.
-    if call.lookup("disks", id).await?["_vms"].elements().iter().any(|name| *name != vm.name) {
+    let disk = call.lookup("disks", id).await?;
+    if disk["_vms"].elements().iter().any(|name| *name != vm.name) {
         return Err(Fault::conflict("another VM has the disk too; detach it there first"));
     }
+    let is_lun = luns::is_lun(&disk);
+    let path = format!("{}/{id}", if is_lun { "luns" } else { "disks" });
     backups::require_finalized(call, &vm.id.to_string()).await?;
-    if let Err(denied @ Fault { status: 403, .. }) =
-        call.write("DELETE", &format!("disks/{id}"), json!({"dry_run": true})).await
-    {
+    if let Err(denied @ Fault { status: 403, .. }) = call.write("DELETE", &path, json!({"dry_run": true})).await {
         return Err(denied);
     }
     let attachments = Call::new(call, "vms/*/diskattachments", json!({"id": vm.id}).into());
     let before = attachments?.items().await?.into_iter().find(|it| snapshot_disks::stored_id(it) == id);
-    detach(call, vm, id, vm.device_of(id)).await?;
-    let Err(fault) = disks::delete_detached(call, id).await else { return Ok(()) };
+    let device = vm.device_of(id).or_else(|| vm.spec.disks.iter().find(|it| it.path == disk.text("_path")));
+    detach(call, vm, id, device).await?;
+    let deleted = if is_lun { luns::delete(call, &disk).await } else { disks::delete_detached(call, id).await };
+    let Err(fault) = deleted else { return Ok(()) };
     if let Some(before) = before {
         Attachment::of(&before)?.write(call, &Vm::load(call, &vm.id.to_string()).await?, id).await?;
     }

@@ -8,6 +8,43 @@ operation! {
     iscsi_discover(json body: &IscsiDiscovery) -> IscsiTargets;
 }
 operation! {
+    /// Lists the registered LUNs and the direct LUNs of VMs. A caller without a role on the site gets those of its VMs.
+    LunsListOperation: GET "/v1/luns";
+    luns_list() -> List<LunView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Registers a direct LUN. No host opens it before a VM with the disk `lun:WWID` starts.
+    LunsCreateOperation: POST "/v1/luns" idempotency_key;
+    luns_create(json body: &LunCreate) -> WriteResponse;
+}
+operation! {
+    /// Deletes the registration of a LUN that no VM has. The data stays on the LUN.
+    LunsRemoveOperation: DELETE "/v1/luns/{lun}" idempotency_key;
+    luns_remove(path lun: &str) -> WriteResponse;
+}
+operation! {
+    /// Shows a direct LUN by its name, ID or WWID.
+    LunsShowOperation: GET "/v1/luns/{lun}";
+    luns_show(path lun: &str) -> Item<LunView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Changes a registered LUN. Existing iSCSI sessions stay.
+    LunsChangeOperation: PATCH "/v1/luns/{lun}" idempotency_key;
+    luns_change(path lun: &str, json body: &LunPatch) -> WriteResponse;
+}
+operation! {
     /// The storage domains that the caller may see.
     StorageListOperation: GET "/v1/storage";
     storage_list() -> List<DomainView>;
@@ -68,4 +105,20 @@ operation! {
     /// Replaces the portals of an iSCSI domain. Hosts log in to new ones; existing sessions stay.
     StoragePortalsSetOperation: PUT "/v1/storage/{domain}/portals" idempotency_key;
     storage_portals_set(path domain: &str, json body: &DomainPortals) -> WriteResponse;
+}
+operation! {
+    /// Whether the domain's LUNs are reserved, and the registration of each host.
+    StorageReservationsOperation: GET "/v1/storage/{domain}/reservations";
+    storage_reservations(path domain: &str) -> Item<DomainReservations>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Turns the SCSI-3 persistent reservations of a block domain on or off. The release class `storage` needs them.
+    StorageReservationsSetOperation: PUT "/v1/storage/{domain}/reservations" idempotency_key;
+    storage_reservations_set(path domain: &str, json body: &DomainReservationsSet) -> WriteResponse;
 }

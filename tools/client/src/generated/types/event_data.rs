@@ -691,6 +691,13 @@ object! {
     name: required String,
 }
 object! {
+    /// Persistent reservations were turned on or off for a block domain.
+    DomainReservationsChangedEvent;
+    domain: required DomainId,
+    name: required String,
+    is_enabled: required bool,
+}
+object! {
     DomainSpaceReportedEvent;
     domain: required DomainId,
     name: required String,
@@ -1015,6 +1022,12 @@ enumeration! {
     SiteImportRunRequested(Box<SiteImportRunRequestedEvent>) = "SiteImportRunRequested",
     FailoverProfileChanged(Box<FailoverProfileChangedEvent>) = "FailoverProfileChanged",
     HostFailoverConfirmed(Box<HostFailoverConfirmedEvent>) = "HostFailoverConfirmed",
+    DomainReservationsChanged(Box<DomainReservationsChangedEvent>) = "DomainReservationsChanged",
+    HostRegistrationGranted(Box<HostRegistrationGrantedEvent>) = "HostRegistrationGranted",
+    HostRegistrationReported(Box<HostRegistrationReportedEvent>) = "HostRegistrationReported",
+    HostEvicted(Box<HostEvictedEvent>) = "HostEvicted",
+    LunDefined(Box<LunDefinedEvent>) = "LunDefined",
+    LunRemoved(Box<LunRemovedEvent>) = "LunRemoved",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -1278,6 +1291,14 @@ object! {
     devices: required HostDevices,
 }
 object! {
+    /// `by` has preempted the key of the unreachable host, which can no longer write to the domain.
+    HostEvictedEvent;
+    domain: required DomainId,
+    name: required String,
+    host: required HostId,
+    by: required HostId,
+}
+object! {
     /// The host's guests have the lease of the site's failover profile. With `watchdog_timeout_ms`, its watchdog
     /// enforces that profile too.
     HostFailoverConfirmedEvent;
@@ -1435,6 +1456,21 @@ object! {
 object! {
     HostRecoveredEvent;
     host: required HostId,
+}
+object! {
+    /// The host may change its registration on the domain's LUNs until it reports the result.
+    HostRegistrationGrantedEvent;
+    domain: required DomainId,
+    name: required String,
+    host: required HostId,
+}
+object! {
+    /// Ends the host's grant, if it has one. It has no status after clearing the LUNs, or before it has checked them.
+    HostRegistrationReportedEvent;
+    domain: required DomainId,
+    name: required String,
+    host: required HostId,
+    status: optional_nullable RegistrationStatus,
 }
 object! {
     HostRemovedEvent;
@@ -1687,6 +1723,18 @@ object! {
     /// The byte offset of the first extent.
     start: required u64,
     extents: required u32,
+}
+object! {
+    /// A direct LUN was registered, or its registration was changed.
+    LunDefinedEvent;
+    lun: required DiskId,
+    definition: required RegisteredLun,
+}
+object! {
+    /// The registration of a direct LUN was deleted. Its data is unchanged.
+    LunRemovedEvent;
+    lun: required DiskId,
+    name: required String,
 }
 object! {
     /// A new NIC got this address from the pool of the cluster.
@@ -2060,6 +2108,36 @@ object! {
     at_ms: required u64,
     was_running: required bool,
 }
+object! {
+    RegisteredLun;
+    name: required String,
+    description: required String,
+    /// Unique in the site. It cannot be changed.
+    wwid: required String,
+    /// Absent if hosts see the LUN without a login of their own, as with Fibre Channel.
+    iscsi: optional_nullable Iscsi,
+    /// The CHAP password.
+    secret: optional_nullable EncryptedSecret,
+}
+enumeration! {
+    RegistrationStatus: External;
+    /// The key is on the domain's first `luns` LUNs. With `is_reserved`, they all reject writes from unregistered
+    /// hosts.
+    Registered(RegistrationStatusRegistered) = "registered",
+    Failed(RegistrationStatusFailed) = "failed",
+}
+object! {
+    RegistrationStatusFailed;
+    /// JSON key: `why`.
+    reason: required String = "why",
+}
+object! {
+    /// The key is on the domain's first `luns` LUNs. With `is_reserved`, they all reject writes from unregistered
+    /// hosts.
+    RegistrationStatusRegistered;
+    luns: required u32,
+    is_reserved: required bool,
+}
 enumeration! {
     /// The evidence that the guest of an epoch has stopped (invariant R2).
     ReleaseEvidence: External;
@@ -2068,6 +2146,7 @@ enumeration! {
     Operator = "operator",
     Lease = "lease",
     Power = "power",
+    Storage = "storage",
 }
 object! {
     /// This site's copy of a replicated VM.

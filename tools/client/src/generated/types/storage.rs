@@ -126,6 +126,20 @@ object! {
     /// Delete the domain even if it is not detached.
     force: optional bool,
 }
+object! {
+    DomainReservations;
+    enabled: required bool,
+    /// A reachable host has seen that all LUNs reject the writes of unregistered hosts.
+    reserved: required bool,
+    /// The hosts of the domain's data center, if reservations are enabled.
+    hosts: required Vec<HostRegistration>,
+}
+object! {
+    DomainReservationsSet new(enabled: bool);
+    enabled: required bool,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
 enumeration! {
     /// oVirt's `StorageDomainStatus`.
     DomainStatus: External;
@@ -163,6 +177,15 @@ object! {
     errors: required BTreeMap<String, String> = "troubles",
 }
 object! {
+    HostRegistration;
+    host: required String,
+    /// The reservation key, as `sg_persist` prints it. Anyone who reaches the LUN can read it.
+    key_hex: required String,
+    /// `unregistered`, `registering`, `registered`, `failed` or `evicted`.
+    status: required String,
+    error: nullable String,
+}
+object! {
     Iscsi new(portal: String, target: String);
     /// `address:port`. From feature level 12 on, several of them separated by commas.
     portal: required String,
@@ -177,6 +200,51 @@ object! {
 object! {
     IscsiTargets;
     targets: required Vec<String>,
+}
+object! {
+    /// `POST /v1/luns`.
+    LunCreate new(name: String, wwid: String) secret(password);
+    name: required String,
+    wwid: required String,
+    description: optional String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// The default is derived from the WWID.
+    id: optional_nullable DiskId,
+    /// The target that hosts log in to.
+    iscsi: optional_nullable Iscsi,
+    /// For CHAP.
+    password: optional_nullable String,
+}
+object! {
+    /// `PATCH /v1/luns/{lun}`.
+    LunPatch new() secret(password);
+    description: optional_nullable String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// Replaces the connection. Another CHAP user needs `password` too.
+    iscsi: optional_nullable Iscsi,
+    name: optional_nullable String,
+    password: optional_nullable String,
+    /// Removes the present connection and its password. Existing sessions stay.
+    remove_iscsi: optional bool,
+}
+object! {
+    LunView;
+    id: required DiskId,
+    /// The WWID, if the LUN is not registered.
+    name: required String,
+    description: required String,
+    wwid: required String,
+    /// False for a LUN that exists only as the disk `lun:WWID` of a VM.
+    is_registered: required bool,
+    vms: required Vec<String>,
+    /// Whether a VM has it as `shareable`.
+    shareable: required bool,
+    /// Absent if the responding host does not see the LUN.
+    bytes: optional_nullable u64,
+    /// Absent for a caller without a role on the site.
+    iscsi: optional_nullable Iscsi,
 }
 object! {
     Space;

@@ -145,6 +145,9 @@ object! {
     /// No backup reads or stores the disk. Needs feature level 13. Omitted from JSON if false.
     no_backup: optional bool,
     on_error: optional OnError,
+    /// The guest's INQUIRY and persistent reservation commands reach the direct LUN. Needs feature level 13. Omitted
+    /// from JSON if false.
+    passthrough: optional bool,
     rate_limit: optional_nullable RateLimitBody,
     read_only: optional bool,
     /// The serial number that the guest sees, of which only SCSI shows more than 20 bytes. Default: the ID. Needs
@@ -179,6 +182,9 @@ object! {
     /// passes the error to the guest, `ignore` reports success, `enospc` pauses when out of space and reports other
     /// errors.
     on_error: optional String,
+    /// The guest's INQUIRY and persistent reservation commands reach the direct LUN. Needs the bus `scsi` and feature
+    /// level 13.
+    passthrough: optional bool,
     /// I/O limits. Omitted values are unlimited.
     rate_limit: optional_nullable RateLimitBody,
     read_only: optional bool,
@@ -1358,7 +1364,7 @@ object! {
     /// The Windows product key. It is write-only, like `password`.
     product_key: optional_nullable String,
     /// `lease`, `power`, `storage` or `operator`. Default: `lease` for highly available VMs, otherwise `operator`.
-    /// `storage` is not implemented: if its host becomes unreachable, such a VM waits for an operator.
+    /// `storage` needs all writable disks on block domains that use reservations.
     release: optional_nullable String,
     /// UEFI boots only code that is signed by Microsoft or with its own keys.
     secure_boot: optional_nullable bool,

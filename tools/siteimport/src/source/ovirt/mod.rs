@@ -142,7 +142,9 @@ impl Source for Engine {
             "suspended" | "saving_state" => Power::Suspended,
             other => Power::Other(other.to_owned()),
         };
-        Ok(SourceVm { id, power, last_run: vm.text("stop_time").to_owned(), definition, disks, connections })
+        let attachments = attachments["disk_attachment"].elements().iter().map(id_of).collect::<Result<_>>()?;
+        let last_run = vm.text("stop_time").to_owned();
+        Ok(SourceVm { id, power, last_run, definition, disks, attachments, connections })
     }
 
     async fn enable_tracking(&self, vm: Uuid, disk: Uuid) -> Result {

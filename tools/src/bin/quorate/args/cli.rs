@@ -162,6 +162,9 @@ pub enum Command {
     /// Manage the names by which VMs request PCI and USB devices of hosts
     #[command(subcommand)]
     DeviceMapping(super::DeviceMappingCommand),
+    /// Manage direct LUNs, which VMs use as whole disks
+    #[command(subcommand)]
+    Lun(super::LunCommand),
     /// Control automatic fencing and failover
     #[command(subcommand)]
     Fencing(FencingCommand),

@@ -36,6 +36,7 @@ pub fn parse_disk(text: &str) -> Result<DiskBody, String> {
             }
             None if part == "ro" => disk.read_only = true,
             None if part == "shareable" => disk.shareable = true,
+            None if part == "passthrough" => disk.passthrough = true,
             _ => return Err(invalid(format!("unknown option {part:?}"))),
         }
     }

@@ -201,6 +201,8 @@ pub struct MachineArgs {
     /// default is the disk's ID.
     ///
     /// `backup=false`: no backup reads or stores the disk.
+    ///
+    /// `passthrough`: the guest's SCSI reservations reach a direct LUN. It needs `bus=scsi`, and prevents migration.
     #[arg(long, value_name = "DISK", value_parser = parse_disk)]
     pub disk: Vec<DiskBody>,
     /// NIC: id=NAME,network=NETWORK[,OPTION...] or id=NAME,bridge=BRIDGE[,OPTION...]; repeatable, replaces all NICs.

@@ -21,7 +21,7 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     (0.0..1e19).contains(&bytes).then_some(bytes.ceil() as u64).ok_or_else(wrong)
 }
 
-fn parse_portal(text: &str) -> Result<SocketAddr, String> {
+pub(super) fn parse_portal(text: &str) -> Result<SocketAddr, String> {
     let bare = text.parse::<IpAddr>().ok().map(|address| SocketAddr::new(address, ISCSI_PORT));
     let named = || text.to_socket_addrs().or_else(|_| (text, ISCSI_PORT).to_socket_addrs()).ok()?.next();
     bare.or_else(named).ok_or_else(|| format!("invalid portal {text:?}; write ADDRESS or ADDRESS:PORT"))
@@ -133,7 +133,10 @@ pub enum StorageCommand {
         #[arg(value_name = "PORTAL", value_parser = parse_portal, required = true)]
         portals: Vec<SocketAddr>,
     },
-    /// Change a domain's name, thresholds or password
+    /// Show whether a block domain's LUNs are reserved, and the registration of each host
+    #[command(after_help = "Example:\n  quorate storage reservations san")]
+    Reservations { domain: String },
+    /// Change a domain's name, thresholds, password or reservations
     #[command(after_help = "Example:\n  quorate storage set data --warning 20 --critical 50GiB")]
     #[command(name = "set", alias = "change")]
     Change {
@@ -150,6 +153,9 @@ pub enum StorageCommand {
         /// Below this free space, allocate only for running guests; initially 5 GiB, or 5% of a smaller domain
         #[arg(long, value_name = "SIZE", value_parser = parse_size)]
         critical: Option<u64>,
+        /// Reserve the LUNs of a block domain for registered hosts, which `--release storage` needs; initially false
+        #[arg(long, conflicts_with_all = ["rename", "required", "warning", "critical", "password_file"])]
+        reservations: Option<bool>,
         /// File with the CHAP password for future logins
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,

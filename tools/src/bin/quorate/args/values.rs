@@ -169,7 +169,7 @@ pub enum Release {
     Lease,
     /// A verified fence device has powered the host off
     Power,
-    /// Not implemented: when its host fails, the VM waits for an operator, even with --ha
+    /// The host was evicted from block domains with reservations (stops the guest's writes, not its network)
     Storage,
     /// An operator confirms that the host is off (other VMs; the guest keeps running when the host is isolated)
     Operator,

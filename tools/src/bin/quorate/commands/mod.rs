@@ -48,6 +48,7 @@ mod listed;
 mod login;
 mod lookup;
 mod loopback;
+mod lun;
 mod machine_type;
 mod migration_abort;
 mod network;
@@ -241,6 +242,7 @@ fn supports_dry_run(command: &Command) -> bool {
             | Command::DataCenter(_)
             | Command::InstanceType(_)
             | Command::DeviceMapping(_)
+            | Command::Lun(_)
             | Command::CustomRole(_)
             | Command::SecurityGroup(_)
             | Command::Backup(_)
@@ -306,6 +308,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::DataCenter(command) => data_center::run(context, command).await,
         Command::InstanceType(command) => instance_type::run(context, command).await,
         Command::DeviceMapping(command) => host_device::mapping(context, command).await,
+        Command::Lun(command) => lun::run(context, command).await,
         Command::Directory(command) => users::directory(context, command).await,
         Command::Site(command) => site::run(context, command).await,
         Command::Fencing(command) => power::run(context, command).await,

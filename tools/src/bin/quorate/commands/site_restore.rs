@@ -175,6 +175,9 @@ fn warn_of_revoked_access(before: &State, restored: &State, newest: &State) {
     for name in before.address_sets.changed(&restored.address_sets) {
         warn(format!("the entries of address set {name}"));
     }
+    for (_, lun) in before.luns.iter().filter(|(id, lun)| restored.luns.get(id) != Some(lun)) {
+        warn(format!("the registration of LUN {}", lun.wwid));
+    }
     for name in before.networks.changed(&restored.networks) {
         warn(format!("the settings of network {name}"));
     }

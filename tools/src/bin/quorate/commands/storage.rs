@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use hostd_api::read::{Item, List};
 use hostd_api::storage::{
-    DomainAdd, DomainExtend, DomainGrow, DomainImport, DomainPatch, DomainPortals, DomainView, IscsiDiscovery,
-    IscsiTargets,
+    DomainAdd, DomainExtend, DomainGrow, DomainImport, DomainPatch, DomainPortals, DomainReservations,
+    DomainReservationsSet, DomainView, IscsiDiscovery, IscsiTargets,
 };
 use hostd_api::write::WriteResponse;
 use statemachine::storage::{DomainPhase, DomainPlace, DomainStatus, Iscsi};
@@ -65,7 +65,8 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
             let response = client.put(&["v1", "storage", &domain, "portals"], &body).await?;
             confirm(context, &response, &format!("storage domain {domain} has the portals {}", body.portals.join(", ")))
         }
-        StorageCommand::Change { domain, rename, required, warning, critical, password_file } => {
+        StorageCommand::Reservations { domain } => output::show(context.format, &reservations(context, &domain).await?),
+        StorageCommand::Change { domain, rename, required, warning, critical, reservations, password_file } => {
             let password = password_file.as_deref().map(password::read).transpose()?;
             let patch = DomainPatch {
                 name: rename,
@@ -75,11 +76,11 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
                 critical_bytes: critical,
                 password,
             };
-            confirm(
-                context,
-                &client.patch(&["v1", "storage", &domain], &patch).await?,
-                &format!("storage domain {domain} updated"),
-            )
+            let response = match reservations {
+                Some(enabled) => set_reservations(context, &domain, enabled).await?,
+                None => client.patch(&["v1", "storage", &domain], &patch).await?,
+            };
+            confirm(context, &response, &format!("storage domain {domain} updated"))
         }
         StorageCommand::Maintenance { domain } => {
             enter(context, &domain, DomainPhase::Maintenance, "in maintenance").await
@@ -96,6 +97,37 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
 
 async fn show(context: &Context, domain: &str) -> Result<Item<DomainView>, ClientError> {
     context.client.get(&["v1", "storage", domain], &()).await
+}
+
+async fn reservations(context: &Context, domain: &str) -> Result<Item<DomainReservations>, ClientError> {
+    context.client.get(&["v1", "storage", domain, "reservations"], &()).await
+}
+
+/// Waits for the reservation, because only the hosts can find out whether the array supports it.
+async fn set_reservations(context: &Context, domain: &str, enabled: bool) -> Result<WriteResponse, Failure> {
+    let body = DomainReservationsSet { enabled };
+    let response: WriteResponse = context.client.put(&["v1", "storage", domain, "reservations"], &body).await?;
+    if !enabled || context.waiting.no_wait || context.client.is_dry_run() {
+        return Ok(response);
+    }
+    let poll = || async {
+        let found = reservations(context, domain).await?;
+        let failed = found.item.hosts.iter().find_map(|it| Some((&it.host, it.error.as_ref()?)));
+        Ok(match failed {
+            _ if found.applied_seq < response.seq => PollResult::Pending("the setting is not applied yet".to_owned()),
+            Some((host, why)) => PollResult::Done(Some(format!(
+                "host {host} cannot register on storage domain {domain}: {why}; correct that, or run `quorate storage \
+                 set {domain} --reservations false`"
+            ))),
+            None if found.item.reserved => PollResult::Done(None),
+            None => PollResult::Pending("the hosts are registering their keys".to_owned()),
+        })
+    };
+    let limit = context.waiting.or_timeout(Wait::SHORT_TIMEOUT);
+    match wait::until(context.format, limit, &format!("storage domain {domain}"), poll).await? {
+        Some(why) => Err(Failure::OperationFailed(why)),
+        None => Ok(response),
+    }
 }
 
 async fn definition(context: &Context, args: DomainArgs) -> Result<DomainAdd, Failure> {

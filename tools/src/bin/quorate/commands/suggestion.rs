@@ -34,6 +34,7 @@ async fn similar_name(context: &Context, problem: &Problem) -> Option<String> {
         "AffinityGroup" => "affinity-groups",
         "InstanceType" => "instance-types",
         "DeviceMapping" => "device-mappings",
+        "Lun" => "luns",
         "Repository" => "repositories",
         "BackupSchedule" => "backup-schedules",
         _ => return None,

@@ -16,6 +16,7 @@ mod hosts;
 mod inbound;
 mod inventory;
 mod load;
+mod luns;
 mod networks;
 mod projects;
 mod quotas;

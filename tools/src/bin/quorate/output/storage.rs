@@ -2,7 +2,8 @@
 
 use hostd_api::read::{Item, List};
 use hostd_api::storage::{
-    DiskDetails, DiskView, DomainFound, DomainView, JobView, PoolView, SnapshotView, TemplateView, VmSnapshots,
+    DiskDetails, DiskView, DomainFound, DomainReservations, DomainView, JobView, PoolView, SnapshotView, TemplateView,
+    VmSnapshots,
 };
 use statemachine::storage::{Allocation, DomainPlace, SpaceLevel, format_size};
 
@@ -64,6 +65,19 @@ impl Show for Item<DomainView> {
         table.field("metadata owner", format!("{}, generation {}", or_dash(domain.keeper.as_ref()), domain.generation));
         table.field("stale writes rejected", domain.stale_writes);
         domain.troubles.iter().for_each(|(host, why)| table.field(&format!("inaccessible from {host}"), why));
+        table.render()
+    }
+}
+
+impl Show for Item<DomainReservations> {
+    fn table(&self) -> String {
+        let mut table = Table::bare();
+        table.field("enabled", yes_no(self.item.enabled));
+        table.field("reserved", yes_no(self.item.reserved));
+        for host in &self.item.hosts {
+            let error = host.error.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+            table.field(&format!("host {}", host.host), format!("key {}, {}{error}", host.key_hex, host.status));
+        }
         table.render()
     }
 }

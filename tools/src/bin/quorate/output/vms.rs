@@ -440,6 +440,9 @@ fn disk_line(disk: &Disk) -> String {
     if let Some(serial) = &disk.serial {
         line.push_str(&format!(", serial {serial}"));
     }
+    if disk.passthrough {
+        line.push_str(", SCSI passthrough");
+    }
     if disk.no_backup {
         line.push_str(", not backed up");
     }

@@ -56,6 +56,7 @@ const MISSING_WAIT_OPTIONS: &[Exception] = &[
 
 const FLAGS_OF_SET: &[Exception] = &[
     ("vm set", "--no-cdroms --no-boot-order --no-unattend", "`none` is an empty drive, a device ID or a file name"),
+    ("lun set", "--no-iscsi", "it clears several options"),
     ("vm set", "--no-cloud-init --no-sysprep", "each clears several options"),
     ("vm set", "--no-password", "`--password` has no value, and `none` is a file name"),
 ];

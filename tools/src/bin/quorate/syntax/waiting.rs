@@ -9,7 +9,7 @@ use super::line::find_option;
 use crate::args::{Follow, Wait, parse_duration};
 
 /// Commands that wait by default, and read all three options from [`WaitOptions`], with their default timeout.
-const WAITING: [(&str, &str); 8] = [
+const WAITING: [(&str, &str); 9] = [
     ("backup restore-lost", "none"),
     ("disk attach", "2m"),
     ("disk detach", "2m"),
@@ -18,6 +18,7 @@ const WAITING: [(&str, &str); 8] = [
     ("snapshot commit", "none"),
     ("snapshot undo", "none"),
     ("storage detach", "2m"),
+    ("storage set", "2m"),
 ];
 
 /// Commands whose purpose is to wait, so that they take only a timeout.

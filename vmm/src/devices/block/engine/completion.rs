@@ -12,6 +12,9 @@ use crate::virtio::chain::ChainError;
 impl Engine {
     /// Applies the error policy to a failed request.
     pub(super) fn failed(&mut self, slot: usize, errno: i32) -> Result<(), QueueError> {
+        if errno == libc::EBADE && self.is_passthrough() {
+            return self.handle_conflict(slot);
+        }
         let Some(pending) = self.slots[slot].as_mut() else {
             return Ok(());
         };

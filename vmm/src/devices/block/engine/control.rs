@@ -35,6 +35,7 @@ impl Engine {
     /// Returns unstarted requests to the driver, which resubmits them. The task management request could refer to any
     /// of them, so they must not be executed.
     fn return_unstarted_requests(&mut self) -> Result<(), QueueError> {
+        self.abort_forwarded()?;
         for number in 0..self.queues.count() {
             // A ring holds no more than this, so any further request was submitted after the task management request.
             for _ in 0..QUEUE_SIZE {

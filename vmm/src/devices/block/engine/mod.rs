@@ -6,12 +6,13 @@
 //! [`thread`](super::thread) drives it.
 //!
 //! [`queues`] takes requests from the driver, [`completion`] completes them, [`drain`] quiesces the disk, [`saved`]
-//! migrates pending requests, [`control`] handles virtio-scsi task management, [`resize`] reports a new capacity, and
-//! [`sata`] serves a SATA controller in place of the virtqueues.
+//! migrates pending requests, [`control`] handles virtio-scsi task management, [`resize`] reports a new capacity,
+//! [`passthrough`] forwards SCSI commands to hostd, and [`sata`] serves a SATA controller in place of the virtqueues.
 
 mod completion;
 mod control;
 mod drain;
+mod passthrough;
 mod queues;
 mod resize;
 mod sata;
@@ -26,6 +27,7 @@ use vmm_control::{DiskFault, OnError};
 
 pub use self::drain::Drain;
 use self::drain::{DRAIN_FLUSH, Expiry};
+use self::passthrough::Forwarder;
 use self::queues::RequestQueues;
 pub use self::saved::QueueSnapshot;
 pub(super) use self::saved::QueueState;
@@ -71,6 +73,7 @@ pub struct Engine {
     name: String,
     disk: Geometry,
     scsi_identity: ScsiIdentity,
+    forwarder: Forwarder,
     on_error: OnError,
     limiter: Option<Limiter>,
     gate: Arc<DiskGate>,
@@ -121,7 +124,7 @@ pub enum ServeOutcome {
     Idle,
     /// Requests wait for the gate.
     Stalled,
-    /// Requests must wait this long for the rate limit.
+    /// Requests must wait this long, for the rate limit or for the retry of a reservation conflict.
     Throttled(Duration),
 }
 
@@ -136,6 +139,7 @@ impl Engine {
             name: config.name.clone(),
             disk,
             scsi_identity: ScsiIdentity::default(),
+            forwarder: Forwarder::default(),
             on_error: config.on_error,
             limiter: config.rate_limit.as_ref().and_then(Limiter::new),
             gate,
@@ -224,6 +228,7 @@ impl Engine {
     /// Stops serving after a protocol violation. Requests in flight continue, but get no response.
     pub fn stop_serving(&mut self) {
         self.queues = RequestQueues::default();
+        self.forwarder.take_all();
         self.control = None;
         self.is_task_management_waiting = false;
         self.events = None;
@@ -232,6 +237,7 @@ impl Engine {
             self.release(slot);
         }
         self.parked.clear();
+        self.forwarder.conflicts.clear();
         self.held.clear();
         self.publish();
     }
@@ -247,9 +253,10 @@ impl Engine {
             || (self.is_task_management_waiting && self.in_flight > 0)
     }
 
-    /// The slots of parked and held requests.
+    /// The slots of the requests that are not in flight.
     fn waiting(&self) -> Vec<usize> {
-        self.parked.iter().chain(&self.held).copied().collect()
+        let conflicts = self.forwarder.conflicts.iter().map(|conflict| &conflict.slot);
+        self.parked.iter().chain(&self.held).chain(conflicts).copied().collect()
     }
 
     /// Submits parked requests and those in the rings, as far as the gate, the rate limit and memory allow. `now` is
@@ -269,6 +276,7 @@ impl Engine {
         };
         // The gate is open again, so any drain is over.
         self.draining = None;
+        self.retry_conflicts();
         let mut outcome = Ok(None);
         while let Some(slot) = self.parked.pop_front() {
             outcome = Ok(self.start(slot, now));
@@ -288,11 +296,14 @@ impl Engine {
         } else if let Err(error) = self.manage_tasks() {
             outcome = Err(error);
         }
+        self.send_forwarded();
         self.submit_queued();
         self.publish();
         let notified = self.queues.notify();
         let outcome = outcome.and_then(|why| notified.map(|()| why));
-        outcome.map(|why| why.unwrap_or(ServeOutcome::Idle))
+        outcome.map(|why| {
+            why.or_else(|| self.next_conflict_retry().map(ServeOutcome::Throttled)).unwrap_or(ServeOutcome::Idle)
+        })
     }
 
     /// Assigns a slot to a request, and starts or parks it.
@@ -414,7 +425,7 @@ impl Engine {
         if let Some(open) = self.open.as_mut() {
             open.backend.reap(&mut ended);
         }
-        let mut first_error = Ok(());
+        let mut first_error = self.receive_forwarded();
         for completion in ended {
             let result = self.completed(completion);
             if first_error.is_ok() {

@@ -13,6 +13,7 @@ use crate::devices::block::config::QUEUE_SIZE;
 use crate::devices::block::request::{self, ParsedRequest};
 use crate::devices::block::state::VERSION_2_CHAIN_BUFFERS;
 use crate::devices::block::virtio_scsi;
+use crate::devices::block::virtio_scsi::forwarded::ForwardedCommand;
 use crate::memory::GuestMemory;
 use crate::virtio::{Chain, DeviceQueue, QueueError};
 
@@ -116,6 +117,12 @@ impl Engine {
             };
             if chain.readable.count() + chain.writable.count() > VERSION_2_CHAIN_BUFFERS {
                 self.has_large_requests.store(true, Ordering::SeqCst);
+            }
+            if self.is_passthrough()
+                && let Some(command) = ForwardedCommand::parse(&chain, &memory)
+            {
+                self.forward(number, command)?;
+                continue;
             }
             let parsed = match self.disk.bus {
                 DiskBus::Virtio => request::parse(chain, &memory, &self.disk),

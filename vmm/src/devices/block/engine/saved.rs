@@ -28,7 +28,7 @@ impl Engine {
     /// Returns the queue state, or `None` while requests are in flight. Held requests are retried wherever the guest
     /// resumes. Any part that was already executed is repeated, because the driver has not seen its result.
     pub(in crate::devices::block) fn queue_state(&self) -> Option<QueueState> {
-        if self.in_flight > 0 {
+        if self.in_flight > 0 || !self.forwarder.is_idle() {
             return None;
         }
         let waiting = self.held.iter().chain(&self.parked).filter_map(|slot| self.slots[*slot].as_ref());

@@ -6,6 +6,7 @@
 //!
 //! - [`request`] parses a chain as a SCSI command; [`response`] encodes its result.
 //! - [`control`] handles task management, and [`event`] reports a new capacity.
+//! - [`forwarded`] selects the commands of a passthrough disk that hostd executes.
 //! - [`scsi::disk`](crate::devices::scsi::disk) emulates the disk, independently of virtio.
 
 use virtio_bindings::virtio_scsi::{
@@ -19,6 +20,7 @@ use crate::devices::scsi::disk::{BlockLimits, Disk};
 
 pub mod control;
 pub(super) mod event;
+pub(super) mod forwarded;
 pub mod request;
 pub mod response;
 

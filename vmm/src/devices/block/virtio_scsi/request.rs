@@ -19,8 +19,8 @@ use crate::memory::GuestMemory;
 use crate::virtio::chain::ChainError;
 use crate::virtio::{Chain, Segments};
 
-const COMMAND: usize = 19;
-const HEADER_BYTES: usize = COMMAND + VIRTIO_SCSI_CDB_DEFAULT_SIZE as usize;
+pub(super) const COMMAND: usize = 19;
+pub(super) const HEADER_BYTES: usize = COMMAND + VIRTIO_SCSI_CDB_DEFAULT_SIZE as usize;
 
 /// Parses one virtio-scsi chain.
 pub fn parse(chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<ParsedRequest, ChainError> {
@@ -117,7 +117,7 @@ fn execute(
         (blocks.first * block_bytes, u64::from(blocks.count) * block_bytes)
     };
     let (vendor, target) = match identity {
-        ScsiIdentity::Quorate => (Vendor::Quorate, scsi_disk(disk)),
+        ScsiIdentity::Quorate | ScsiIdentity::Passthrough => (Vendor::Quorate, scsi_disk(disk)),
         ScsiIdentity::Qemu { serial } => (Vendor::Qemu, Disk { serial: serial.as_bytes(), ..scsi_disk(disk) }),
     };
     let parameters = buffers.take_parameters(target.parameter_bytes(command), memory).ok_or(Outcome::Failure)?;

@@ -7,14 +7,15 @@ use virtio_bindings::virtio_scsi::{
 
 use crate::devices::block::request::{Operation, Status};
 use crate::devices::scsi::Sense;
-use crate::devices::scsi::sense::SENSE_BYTES;
 
 /// The size of the fields before the sense data.
 const FIELDS_BYTES: usize = 12;
 pub const RESPONSE_BYTES: usize = FIELDS_BYTES + VIRTIO_SCSI_SENSE_DEFAULT_SIZE as usize;
 
+const GOOD: u8 = 0;
 /// Status of a command that has sense data.
 const CHECK_CONDITION: u8 = 2;
+const RESERVATION_CONFLICT: u8 = 0x18;
 
 /// The result of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,14 +63,23 @@ impl Response {
             Outcome::BadTarget => (VIRTIO_SCSI_S_BAD_TARGET, None),
             Outcome::Failure => (VIRTIO_SCSI_S_FAILURE, None),
         };
-        let mut bytes = vec![0; RESPONSE_BYTES];
-        bytes[4..8].copy_from_slice(&self.residual.to_le_bytes());
-        bytes[11] = response as u8;
-        if let Some(sense) = sense {
-            bytes[0] = SENSE_BYTES as u8;
-            bytes[10] = CHECK_CONDITION;
-            bytes[FIELDS_BYTES..][..SENSE_BYTES].copy_from_slice(&sense.bytes());
+        match sense {
+            Some(sense) => encode(response, CHECK_CONDITION, &sense.bytes(), self.residual),
+            None => encode(response, GOOD, &[], self.residual),
         }
-        bytes
     }
+}
+
+pub(in crate::devices::block) fn reservation_conflict(residual: u32) -> Vec<u8> {
+    encode(VIRTIO_SCSI_S_OK, RESERVATION_CONFLICT, &[], residual)
+}
+
+/// `sense` must fit into the sense buffer.
+pub(super) fn encode(response: u32, status: u8, sense: &[u8], residual: u32) -> Vec<u8> {
+    let mut bytes = vec![0; RESPONSE_BYTES];
+    bytes[0] = sense.len() as u8;
+    bytes[4..8].copy_from_slice(&residual.to_le_bytes());
+    (bytes[10], bytes[11]) = (status, response as u8);
+    bytes[FIELDS_BYTES..][..sense.len()].copy_from_slice(sense);
+    bytes
 }

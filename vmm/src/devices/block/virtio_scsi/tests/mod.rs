@@ -1,5 +1,6 @@
 //! Tests the virtio-scsi controller with a fake driver that behaves like Linux.
 
+mod passthrough;
 mod version_2;
 
 use std::fs::File;

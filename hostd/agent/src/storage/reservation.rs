@@ -1,0 +1,275 @@
+//! Keeps this host registered on a block domain that uses reservations, and evicts unreachable hosts from it
+//! (docs/design/permits.md, *Eviction from storage*).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use hostd_api::rows::Message;
+use statemachine::command::{HostWriters, ReservationReport, StorageReport};
+use statemachine::fencing::eviction;
+use statemachine::storage::DomainId;
+use statemachine::storage::reservation::{Registration, RegistrationStatus};
+use statemachine::{HostId, Seq, State};
+use storage::reservation::DomainLuns;
+use storage::store::Store;
+use storage::{Error, Result};
+
+use super::{Storage, locked, monitor};
+use crate::text;
+
+const TICK: Duration = Duration::from_millis(100);
+/// Between two listings of the paths.
+const PATH_INTERVAL: Duration = Duration::from_secs(1);
+/// Between two checks on the array while nothing else changes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long each evictor waits for the one before it, which may still be aborting the victim's commands.
+const EVICTOR_DELAY: Duration = Duration::from_secs(5);
+
+/// The metadata owner also watches a domain without reservations, to clear one that is left.
+pub(super) fn concerns(state: &State, id: DomainId, host: HostId) -> bool {
+    let is_connected =
+        state.domains.get(&id).is_some_and(|it| it.place.is_block() && monitor::concerns(state, it, host));
+    is_connected && (state.domain_reservations.contains(&id) || state.keeper(id) == Some(host))
+        || matches!(state.registrations.get(&(id, host)), Some(Registration::Granted(_)))
+}
+
+/// A change of any of these makes a check due.
+#[derive(PartialEq)]
+struct CheckInputs {
+    since: Option<Seq>,
+    registration: Option<Registration>,
+    may_reserve: bool,
+    is_reserved: bool,
+    paths: Vec<String>,
+}
+
+/// Each grant costs two commits, so an array that keeps rejecting a command gets ever fewer attempts.
+#[derive(Default)]
+struct GrantBackoff {
+    grants: u32,
+    next: Option<Instant>,
+}
+
+impl GrantBackoff {
+    fn record_grant(&mut self) {
+        self.next = Some(Instant::now() + RETRY_DELAY * (1 << self.grants.min(10)));
+        self.grants += 1;
+    }
+}
+
+struct DomainWatch<'a> {
+    storage: &'a Storage,
+    id: DomainId,
+    checked: Option<(CheckInputs, Instant)>,
+    backoff: GrantBackoff,
+    /// When this host next tries to evict each victim of an outage.
+    evictions: BTreeMap<(HostId, Seq), Instant>,
+}
+
+pub(super) fn watch(storage: &Storage, id: DomainId) {
+    let mut watch =
+        DomainWatch { storage, id, checked: None, backoff: GrantBackoff::default(), evictions: BTreeMap::new() };
+    let (mut seen, mut listed) = (None, Instant::now());
+    while storage.log.pause(TICK) {
+        let fold = storage.log.fold();
+        if !concerns(&fold.state, id, storage.log.host()) {
+            break;
+        }
+        let is_idle = seen == Some(fold.head.seq) && listed.elapsed() < PATH_INTERVAL;
+        if is_idle || !storage.log.may_act() {
+            continue;
+        }
+        (seen, listed) = (Some(fold.head.seq), Instant::now());
+        watch.evict_due(&fold.state);
+        watch.check_if_due(&storage.log.fold().state);
+    }
+    watch.set_eviction_error(None);
+}
+
+impl DomainWatch<'_> {
+    fn report(&self, report: ReservationReport) -> Result<Seq> {
+        self.storage.log.report_blocking(StorageReport::Reservation { domain: self.id, report })
+    }
+
+    /// The store of a domain whose LUNs have changed is replaced at the next probe.
+    fn connect(&self, state: &State) -> Result<(std::sync::Arc<Store>, DomainLuns)> {
+        let store = self.storage.volumes.store(self.id)?;
+        match state.domains.get(&self.id).is_some_and(|domain| domain.layout.luns.len() == store.layout.luns.len()) {
+            true => DomainLuns::of(&store.medium).map(|luns| (store, luns)),
+            false => Err(Error::Interrupted),
+        }
+    }
+
+    fn check_if_due(&mut self, state: &State) {
+        let (id, own) = (self.id, self.storage.log.host());
+        let registration = state.registrations.get(&(id, own)).cloned();
+        // The grant of an earlier hostd, or one whose response was lost. Nothing acts on it.
+        if let Some(Registration::Granted(grant)) = registration {
+            self.checked = None;
+            let _ = self.report(ReservationReport::Status { grant: Some(grant), status: None });
+            return;
+        }
+        let Ok((store, luns)) = self.connect(state) else { return };
+        let (since, is_reserved) = (state.domain_reservations.get(&id).copied(), state.is_reserved(id));
+        let may_reserve = since.is_some() && !is_reserved && state.unregistered_host(id).is_none();
+        let inputs = CheckInputs { since, registration, may_reserve, is_reserved, paths: luns.path_names() };
+        match &self.checked {
+            Some((before, next)) if *before == inputs && Instant::now() < *next => return,
+            Some((before, _)) if (before.since, &before.paths) != (since, &inputs.paths) => {
+                self.backoff = GrantBackoff::default()
+            }
+            _ => {}
+        }
+        let result = match state.reservation_key(id, own) {
+            Some(key) => self.keep_registered(state, &store, &luns, key),
+            None => self.clear(state, &store, &luns),
+        };
+        let is_transient = matches!(result, Err(Error::Interrupted));
+        let lockout =
+            result.err().filter(|_| inputs.registration == Some(Registration::Evicted)).map(|error| match error {
+                Error::Interrupted => "it waits until its earlier guests and their writes have ended".to_owned(),
+                error => error.to_string(),
+            });
+        locked(&self.storage.health).get_mut(&id).into_iter().for_each(|health| health.lockout.clone_from(&lockout));
+        self.checked = Some((inputs, Instant::now() + if is_transient { RETRY_DELAY } else { CHECK_INTERVAL }));
+    }
+
+    /// Runs `change` between a new grant and its report. Until that report, no eviction of this host counts, so it may
+    /// stall at any point.
+    fn with_grant(
+        &mut self,
+        state: &State,
+        store: &Store,
+        writers: HostWriters,
+        change: impl FnOnce() -> Option<RegistrationStatus>,
+    ) -> Result {
+        if self.backoff.next.is_some_and(|next| Instant::now() < next) {
+            return Ok(());
+        }
+        // Another site may have imported the domain since the last probe.
+        store.probe(state.site.as_ref().map(|site| site.id).unwrap_or_default())?;
+        let since = state.domain_reservations.get(&self.id).copied();
+        let grant = self.report(ReservationReport::RequestGrant { since, writers })?;
+        self.backoff.record_grant();
+        self.report(ReservationReport::Status { grant: Some(grant), status: change() }).map(drop)
+    }
+
+    fn guests(&self) -> Result<HostWriters> {
+        let guests = self.storage.agent.all_guests().ok_or(Error::Interrupted)?;
+        let (running, incoming): (Vec<_>, Vec<_>) =
+            guests.iter().filter(|guest| guest.is_alive()).partition(|guest| guest.is_under_permit());
+        let (epochs, incoming) =
+            (running.iter().map(|it| it.epoch).collect(), incoming.iter().map(|it| it.vm).collect());
+        Ok(HostWriters { epochs, incoming, has_pending_write: false })
+    }
+
+    fn keep_registered(&mut self, state: &State, store: &Store, luns: &DomainLuns, key: u64) -> Result {
+        let own = state.registrations.get(&(self.id, self.storage.log.host()));
+        let status = |found: Result<bool>| match found {
+            Ok(is_reserved) => RegistrationStatus::Registered { luns: store.layout.luns.len() as u32, is_reserved },
+            Err(why) => RegistrationStatus::Failed { why: text::detail(&why.to_string()) },
+        };
+        // Before the inspection, which then sees the last writes of every guest that is not listed.
+        let guests = self.guests()?;
+        let found = match luns.check_support().and_then(|()| luns.inspect(key)) {
+            // After a failure too, because the keys on the LUNs may be those of sessions that have ended.
+            Ok(found) if !found.is_registered || !state.is_registered(self.id, self.storage.log.host()) => {
+                let writers = HostWriters { has_pending_write: found.has_rejected_write, ..guests };
+                return self.with_grant(state, store, writers, || Some(status(luns.register_and_verify(key))));
+            }
+            Ok(found) if !found.is_reserved && state.unregistered_host(self.id).is_none() => {
+                luns.reserve(key).map(|()| true)
+            }
+            Err(why) if own == Some(&Registration::Evicted) => return Err(why),
+            found => found.map(|found| found.is_reserved),
+        };
+        if matches!(found, Ok(true)) {
+            self.backoff = GrantBackoff::default();
+        }
+        let status = status(found);
+        if own != Some(&Registration::Reported(status.clone())) {
+            self.report(ReservationReport::Status { grant: None, status: Some(status) })?;
+        }
+        Ok(())
+    }
+
+    fn clear(&mut self, state: &State, store: &Store, luns: &DomainLuns) -> Result {
+        if !luns.has_host_keys()? {
+            return Ok(());
+        }
+        let id = self.id;
+        self.with_grant(state, store, HostWriters::default(), || {
+            if let Err(why) = luns.clear() {
+                tracing::warn!(domain = %id, "an unused reservation remains, and can reject writes: {why}");
+            }
+            None
+        })
+    }
+
+    fn evict_due(&mut self, state: &State) {
+        let (id, own, now) = (self.id, self.storage.log.host(), Instant::now());
+        let victims = state.losses.iter().filter(|(host, _)| eviction::due(state, **host).contains(&id));
+        let due = victims.filter_map(|(host, loss)| {
+            let rank = eviction::evictors(state, *host, id).position(|evictor| evictor == own)?;
+            let first = now + EVICTOR_DELAY * rank as u32;
+            Some(((*host, loss.at), self.evictions.get(&(*host, loss.at)).map_or(first, |next| *next)))
+        });
+        self.evictions = due.collect();
+        if self.evictions.is_empty() {
+            return self.set_eviction_error(None);
+        }
+        for ((host, lost_at), _) in self.evictions.clone().into_iter().filter(|(_, next)| *next <= now) {
+            let error = self.evict(state, host, lost_at).err().filter(|error| !matches!(error, Error::Interrupted));
+            let name = state.hosts.get(&host).map(|host| host.name.clone()).unwrap_or_default();
+            self.set_eviction_error(error.map(|why| (name, why.to_string())));
+            self.evictions.insert((host, lost_at), Instant::now() + RETRY_DELAY);
+        }
+    }
+
+    fn evict(&self, state: &State, host: HostId, lost_at: Seq) -> Result {
+        let ((store, luns), key) = (self.connect(state)?, |host: HostId| state.reservation_key(self.id, host));
+        let since = *state.domain_reservations.get(&self.id).ok_or(Error::Interrupted)?;
+        let kept: BTreeSet<u64> =
+            state.hosts.iter().filter(|(id, _)| **id != host).filter_map(|(id, _)| key(*id)).collect();
+        luns.evict(key(self.storage.log.host()).ok_or(Error::Interrupted)?, &kept)?;
+        let luns = store.layout.luns.len() as u32;
+        self.report(ReservationReport::Preempted { host, lost_at, since, luns }).map(drop)
+    }
+
+    fn set_eviction_error(&self, error: Option<(String, String)>) {
+        if let Some(health) = locked(&self.storage.health).get_mut(&self.id) {
+            if let Some((host, why)) = error.as_ref().filter(|_| health.eviction_error != error) {
+                tracing::error!(domain = %self.id, host, "cannot evict an unreachable host: {why}");
+            }
+            health.eviction_error = error;
+        }
+    }
+}
+
+pub(super) fn alarms(storage: &Storage, state: &State, id: DomainId, name: &str) -> Vec<Message> {
+    let health = locked(&storage.health).get(&id).map(|it| (it.lockout.clone(), it.eviction_error.clone()));
+    let (lockout, error) = health.unwrap_or_default();
+    let failed = state.registrations_on(id).find_map(|(host, registration)| {
+        let why = match registration {
+            Registration::Reported(RegistrationStatus::Failed { why }) => why,
+            Registration::Evicted if host == storage.log.host() => lockout.as_ref()?,
+            _ => return None,
+        };
+        let host = &state.hosts.get(&host)?.name;
+        let text = format!(
+            "host {host} cannot register its key on storage domain {name}: {why}; see `quorate storage reservations \
+             {name}`"
+        );
+        let params = [("storage", name.to_owned()), ("host", host.clone()), ("why", why.clone())];
+        Some(Message::new("storage-registration-failed", params, text))
+    });
+    let stuck = error.map(|(host, why)| {
+        let text = format!(
+            "host {host} cannot be evicted from storage domain {name}: {why}; if it is off, run `quorate host fence \
+             {host} --confirm-off`"
+        );
+        Message::new("storage-eviction-failed", [("storage", name.to_owned()), ("host", host), ("why", why)], text)
+    });
+    failed.into_iter().chain(stuck).collect()
+}

@@ -1,0 +1,158 @@
+//! The allow-list. Each CDB is rebuilt from its known fields, so no other bit of a guest reaches the array.
+
+use vmm_control::scsi::{CDB_BYTES, MAX_PARAMETER_BYTES};
+
+use crate::scsi::reservation::{APTPL, PERSISTENT_RESERVE_IN, PERSISTENT_RESERVE_OUT};
+use crate::scsi::{CHECK_CONDITION, ILLEGAL_REQUEST, Response};
+
+pub(super) const ABORTED_COMMAND: u8 = 0x0b;
+pub(super) const READ_KEYS: u8 = 0;
+pub(super) const REPORT_CAPABILITIES: u8 = 2;
+const READ_FULL_STATUS: u8 = 3;
+const INQUIRY: u8 = 0x12;
+/// Specify Initiator Ports, which would register other hosts.
+const SPEC_I_PT: u8 = 0x08;
+
+/// Additional sense codes of ILLEGAL REQUEST.
+const PARAMETER_LIST_LENGTH_ERROR: u8 = 0x1a;
+const INVALID_OPERATION_CODE: u8 = 0x20;
+const INVALID_FIELD_IN_CDB: u8 = 0x24;
+const INVALID_FIELD_IN_PARAMETER_LIST: u8 = 0x26;
+
+pub(super) enum Command {
+    In(Query),
+    Out(ReserveOut),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Query {
+    /// The standard data, or a VPD page.
+    Inquiry {
+        page: Option<u8>,
+        bytes: u16,
+    },
+    ReserveIn {
+        action: u8,
+        bytes: u16,
+    },
+}
+
+/// REGISTER AND MOVE is missing, because it would register another host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Register = 0,
+    Reserve = 1,
+    Release = 2,
+    Clear = 3,
+    Preempt = 4,
+    PreemptAndAbort = 5,
+    RegisterAndIgnore = 6,
+}
+
+/// It has no ALL_TG_PT: the guest sees one port, and each path is registered separately.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ReserveOut {
+    pub(super) action: Action,
+    pub(super) scope_and_type: u8,
+    pub(super) key: u64,
+    pub(super) action_key: u64,
+    pub(super) aptpl: bool,
+}
+
+fn check_condition(key: u8, code: u8) -> Response {
+    let sense = vec![0x70, 0, key, 0, 0, 0, 0, 10, 0, 0, 0, 0, code, 0, 0, 0, 0, 0];
+    Response { status: CHECK_CONDITION, sense, data: Vec::new() }
+}
+
+/// LOGICAL UNIT COMMUNICATION FAILURE, after which a driver may retry.
+pub(super) fn communication_failure() -> Response {
+    check_condition(ABORTED_COMMAND, 0x08)
+}
+
+fn illegal(code: u8) -> Response {
+    check_condition(ILLEGAL_REQUEST, code)
+}
+
+impl Command {
+    /// The error is the response for the guest.
+    pub(super) fn parse(request: &[u8]) -> Result<Command, Response> {
+        let (cdb, list) = request.split_first_chunk::<CDB_BYTES>().ok_or_else(|| illegal(INVALID_FIELD_IN_CDB))?;
+        let u16_at = |at: usize| u16::from_be_bytes([cdb[at], cdb[at + 1]]);
+        match (cdb[0], cdb[1] & 0x1f, cdb[2]) {
+            (INQUIRY, 0, 0) => Ok(Command::In(Query::Inquiry { page: None, bytes: u16_at(3) })),
+            (INQUIRY, 1, page @ (0x80 | 0x83)) => {
+                Ok(Command::In(Query::Inquiry { page: Some(page), bytes: u16_at(3) }))
+            }
+            (PERSISTENT_RESERVE_IN, action @ READ_KEYS..=READ_FULL_STATUS, _) => {
+                Ok(Command::In(Query::ReserveIn { action, bytes: u16_at(7) }))
+            }
+            (PERSISTENT_RESERVE_OUT, ..) => ReserveOut::parse(cdb, list).map(Command::Out),
+            (INQUIRY | PERSISTENT_RESERVE_IN, ..) => Err(illegal(INVALID_FIELD_IN_CDB)),
+            _ => Err(illegal(INVALID_OPERATION_CODE)),
+        }
+    }
+}
+
+impl Query {
+    /// The CDB and its allocation length.
+    pub(super) fn encode(self) -> (Vec<u8>, usize) {
+        let (Query::Inquiry { bytes, .. } | Query::ReserveIn { bytes, .. }) = self;
+        let [high, low] = bytes.to_be_bytes();
+        let cdb = match self {
+            Query::Inquiry { page, .. } => vec![INQUIRY, page.is_some().into(), page.unwrap_or(0), high, low, 0],
+            Query::ReserveIn { action, .. } => vec![PERSISTENT_RESERVE_IN, action, 0, 0, 0, 0, 0, high, low, 0],
+        };
+        (cdb, bytes.into())
+    }
+
+    /// Clears the array's features that need a command which is not passed.
+    pub(super) fn hide_unsupported(self, mut response: Response) -> Response {
+        let hidden: &[(usize, u8)] = match self {
+            // NORMACA; SCCS, ACC, TPGS, 3PC and PROTECT; ENCSERV and MULTIP.
+            Query::Inquiry { page: None, .. } => &[(3, 0x20), (5, 0xff), (6, 0x50)],
+            // SIP_C, and CRH for RESERVE and RELEASE of SCSI-2.
+            Query::ReserveIn { action: REPORT_CAPABILITIES, .. } => &[(2, 0x18)],
+            _ => &[],
+        };
+        for (at, bits) in hidden {
+            if let Some(byte) = response.data.get_mut(*at) {
+                *byte &= !bits;
+            }
+        }
+        response
+    }
+}
+
+impl ReserveOut {
+    pub(super) fn register(key: u64, action_key: u64, aptpl: bool) -> ReserveOut {
+        ReserveOut { action: Action::Register, scope_and_type: 0, key, action_key, aptpl }
+    }
+
+    fn parse(cdb: &[u8; CDB_BYTES], list: &[u8]) -> Result<ReserveOut, Response> {
+        use Action::{Clear, Preempt, PreemptAndAbort, Register, RegisterAndIgnore, Release, Reserve};
+        let mut actions = [Register, Reserve, Release, Clear, Preempt, PreemptAndAbort, RegisterAndIgnore].into_iter();
+        let action = actions.find(|it| *it as u8 == cdb[1] & 0x1f).ok_or_else(|| illegal(INVALID_FIELD_IN_CDB))?;
+        if list.get(20).is_some_and(|flags| flags & SPEC_I_PT != 0) {
+            return Err(illegal(INVALID_FIELD_IN_PARAMETER_LIST));
+        }
+        let has_length = cdb[5..9] == (MAX_PARAMETER_BYTES as u32).to_be_bytes();
+        match list.as_chunks::<8>() {
+            (&[key, action_key, flags], []) if has_length => Ok(ReserveOut {
+                action,
+                scope_and_type: cdb[2],
+                key: u64::from_be_bytes(key),
+                action_key: u64::from_be_bytes(action_key),
+                aptpl: flags[4] & APTPL != 0,
+            }),
+            _ => Err(illegal(PARAMETER_LIST_LENGTH_ERROR)),
+        }
+    }
+
+    /// The CDB and the parameter list.
+    pub(super) fn encode(self) -> ([u8; CDB_BYTES], Vec<u8>) {
+        let (action, bytes) = (self.action as u8, MAX_PARAMETER_BYTES as u8);
+        let flags = [0, 0, 0, 0, if self.aptpl { APTPL } else { 0 }, 0, 0, 0];
+        let list = [self.key.to_be_bytes(), self.action_key.to_be_bytes(), flags].concat();
+        ([PERSISTENT_RESERVE_OUT, action, self.scope_and_type, 0, 0, 0, 0, 0, bytes, 0], list)
+    }
+}

@@ -1,0 +1,213 @@
+//! Model of an eviction from storage (docs/design/permits.md): a host that stalls between any two steps, an evictor, and
+//! messages that are delayed without limit. It has no clock, because the rules need none.
+
+use stateright::{Model, Property};
+
+use super::{ModelCheckResult, check_model};
+
+/// Enough for an outage, a return with a registration, and a second outage.
+const MAX_LOSSES: u8 = 2;
+const MAX_GRANTS: u8 = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EvictionRule {
+    /// A host registers only between a grant and its report on that grant.
+    RegisterWithGrant,
+    /// An unreachable host gets no grant to register.
+    NoGrantWhileLost,
+    /// A host that still has a guest without a permit gets no grant.
+    NoGrantWithStaleGuest,
+    /// A host requests a grant only after the writes of its killed guests have failed.
+    DrainBeforeGrant,
+    /// No host is evicted while it has a grant.
+    NoEvictionDuringGrant,
+    /// A report ends only the grant that it names.
+    ReportNamesGrant,
+    /// A preempt is evidence only for the outage in which it began.
+    PreemptNamesLoss,
+    /// The preempt aborts the writes that the array has accepted.
+    PreemptAborts,
+}
+
+impl EvictionRule {
+    pub const ALL: [EvictionRule; 8] = [
+        EvictionRule::RegisterWithGrant,
+        EvictionRule::NoGrantWhileLost,
+        EvictionRule::NoGrantWithStaleGuest,
+        EvictionRule::DrainBeforeGrant,
+        EvictionRule::NoEvictionDuringGrant,
+        EvictionRule::ReportNamesGrant,
+        EvictionRule::PreemptNamesLoss,
+        EvictionRule::PreemptAborts,
+    ];
+
+    /// Checks the model with all rules, or without this one.
+    pub fn check(self, holds: bool) -> ModelCheckResult {
+        check_model(Eviction { without: (!holds).then_some(self) })
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Eviction {
+    without: Option<EvictionRule>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum HostStep {
+    #[default]
+    Idle,
+    /// Its request is in flight, and lists its guest or none.
+    Requesting(bool),
+    Registering(u8),
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum EvictorStep {
+    #[default]
+    Idle,
+    /// It has read this outage in the log.
+    Preempting(u8),
+    Reporting(u8),
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum PendingWrite {
+    #[default]
+    None,
+    InHost,
+    /// It has passed the reservation check.
+    InArray,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+struct EvictionState {
+    losses: u8,
+    is_lost: bool,
+    grants: u8,
+    is_grant_open: bool,
+    /// The log has moved the guest's permit to another host.
+    is_released: bool,
+    host: HostStep,
+    /// The grants whose reports are in flight, as a bit mask.
+    reports: u8,
+    is_guest_gone: bool,
+    write: PendingWrite,
+    evictor: EvictorStep,
+    is_unregistered: bool,
+    has_late_write: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action {
+    Lose,
+    Recover,
+    Request,
+    Grant,
+    Register,
+    CommitReport(u8),
+    BeginEviction,
+    Preempt,
+    CommitEviction,
+    GuestWrites,
+    KillGuest,
+    WriteArrives,
+    WriteCompletes,
+}
+
+impl Eviction {
+    fn has(&self, rule: EvictionRule) -> bool {
+        self.without != Some(rule)
+    }
+
+    fn grant(&self, state: &mut EvictionState, lists_guest: bool) {
+        let is_rejected = state.is_lost && self.has(EvictionRule::NoGrantWhileLost)
+            || lists_guest && state.is_released && self.has(EvictionRule::NoGrantWithStaleGuest);
+        state.host = HostStep::Idle;
+        if !is_rejected {
+            (state.grants, state.is_grant_open) = (state.grants + 1, true);
+            state.host = HostStep::Registering(state.grants);
+        }
+    }
+
+    fn may_evict(&self, state: &EvictionState) -> bool {
+        state.is_lost && !(state.is_grant_open && self.has(EvictionRule::NoEvictionDuringGrant))
+    }
+}
+
+impl Model for Eviction {
+    type State = EvictionState;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<EvictionState> {
+        vec![EvictionState::default()]
+    }
+
+    fn actions(&self, _: &EvictionState, actions: &mut Vec<Action>) {
+        use Action::*;
+        actions.extend([Lose, Recover, Request, Grant, Register, BeginEviction, Preempt, CommitEviction]);
+        actions.extend([GuestWrites, KillGuest, WriteArrives, WriteCompletes]);
+        actions.extend((1..=MAX_GRANTS).map(CommitReport));
+    }
+
+    fn next_state(&self, before: &EvictionState, action: Action) -> Option<EvictionState> {
+        let mut state = before.clone();
+        match (action, before.host, before.evictor) {
+            (Action::Lose, ..) if !state.is_lost && state.losses < MAX_LOSSES => {
+                (state.is_lost, state.losses) = (true, state.losses + 1);
+            }
+            (Action::Recover, ..) => state.is_lost = false,
+            (Action::Request, HostStep::Idle, _) if state.grants < MAX_GRANTS => {
+                let has_orphan = state.is_guest_gone && state.write == PendingWrite::InHost;
+                if !(has_orphan && self.has(EvictionRule::DrainBeforeGrant)) {
+                    state.host = HostStep::Requesting(!state.is_guest_gone);
+                }
+            }
+            (Action::Grant, HostStep::Requesting(lists_guest), _) => self.grant(&mut state, lists_guest),
+            (Action::Register, HostStep::Registering(grant), _) => {
+                (state.is_unregistered, state.host, state.reports) =
+                    (false, HostStep::Idle, state.reports | 1 << grant);
+            }
+            (Action::Register, ..) if !self.has(EvictionRule::RegisterWithGrant) => state.is_unregistered = false,
+            (Action::CommitReport(grant), ..) if state.reports & 1 << grant != 0 => {
+                state.reports &= !(1 << grant);
+                state.is_grant_open &= grant != state.grants && self.has(EvictionRule::ReportNamesGrant);
+            }
+            (Action::BeginEviction, _, EvictorStep::Idle) if self.may_evict(before) => {
+                state.evictor = EvictorStep::Preempting(state.losses);
+            }
+            (Action::Preempt, _, EvictorStep::Preempting(loss)) => {
+                (state.is_unregistered, state.evictor) = (true, EvictorStep::Reporting(loss));
+                if state.write == PendingWrite::InArray && self.has(EvictionRule::PreemptAborts) {
+                    state.write = PendingWrite::None;
+                }
+            }
+            (Action::CommitEviction, _, EvictorStep::Reporting(loss)) => {
+                let is_current = loss == state.losses || !self.has(EvictionRule::PreemptNamesLoss);
+                state.is_released |= is_current && self.may_evict(before);
+                state.evictor = EvictorStep::Idle;
+            }
+            (Action::GuestWrites, ..) if !state.is_guest_gone && state.write == PendingWrite::None => {
+                state.write = PendingWrite::InHost;
+            }
+            (Action::KillGuest, ..) => state.is_guest_gone = true,
+            (Action::WriteArrives, ..) if state.write == PendingWrite::InHost => {
+                state.write = if state.is_unregistered { PendingWrite::None } else { PendingWrite::InArray };
+            }
+            (Action::WriteCompletes, ..) if state.write == PendingWrite::InArray => {
+                state.write = PendingWrite::None;
+                state.has_late_write |= state.is_released;
+            }
+            _ => return None,
+        }
+        (state != *before).then_some(state)
+    }
+
+    fn properties(&self) -> Vec<Property<Eviction>> {
+        vec![
+            Property::<Eviction>::always("S2: no write of a released guest arrives", |_, state| !state.has_late_write),
+            Property::<Eviction>::sometimes("an evicted host registers again", |_, state| {
+                state.is_released && !state.is_unregistered
+            }),
+        ]
+    }
+}

@@ -1,0 +1,106 @@
+// The table of direct LUNs, and the dialog that registers or changes one.
+
+import { useState } from "react";
+import { TableSection } from "../admin/admin-table.tsx";
+import { useDraft } from "../admin/draft.ts";
+import { NameLinks } from "../admin/name-links.tsx";
+import type { WriteRequest } from "../api.ts";
+import { Field } from "../components/field.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { shellQuote } from "../sanitize.ts";
+import type { Schema } from "../schemas.ts";
+import { type DialogBaseProps, DialogButton } from "./dialogs.tsx";
+import { parsePortals, PortalsField } from "./iscsi.tsx";
+
+type Lun = Schema<"LunView">;
+
+const LUN_LIST = "/v1/luns";
+const FIELDS = { name: ["name-taken", "lun name"], wwid: ["wwid"], portals: ["portal"], target: ["iscsi target"], user: ["chap user"] };
+
+export function LunTable() {
+  const catalog = useCatalog();
+  const texts = catalog.directLuns;
+  return (
+    <TableSection<Lun>
+      id="direct-luns"
+      label={texts.title}
+      beside={<DialogButton text={texts.register} dialog={(props) => <LunDialog {...props} lun={null} />} />}
+      rows={useItem<Lun[]>(LUN_LIST)}
+      empty={texts.empty}
+      columns={[
+        { title: catalog.columns.name, value: (it) => it.name },
+        { title: "WWID", value: (it) => it.wwid },
+        { title: catalog.storage.size, value: (it) => it.bytes ?? undefined, format: "bytes" },
+        { title: catalog.vms, cell: (it) => <NameLinks page="/vms" names={it.vms} /> },
+        { title: texts.target, value: (it) => it.iscsi?.target },
+        { title: catalog.metadata.description, value: (it) => it.description, isSecondary: true },
+      ]}
+      edit={(lun, props) => <LunDialog {...props} lun={lun} />}
+      deletion={{
+        warning: texts.deleteWarning,
+        request: (it) => ({ method: "DELETE", path: `${LUN_LIST}/${it.id}` }),
+        command: (it) => `quorate lun delete ${shellQuote(it.name)}`,
+        refused: (it) => it.vms.length > 0 && texts.attached,
+      }}
+    />
+  );
+}
+
+/** Saving a LUN that only a VM's definition has registers it. */
+function LunDialog({ lun, ...dialogProps }: DialogBaseProps & { lun: Lun | null }) {
+  const catalog = useCatalog();
+  const texts = catalog.directLuns;
+  const [initial] = useState({
+    name: lun?.is_registered ? lun.name : "",
+    wwid: lun?.wwid ?? "",
+    description: lun?.description ?? "",
+    portals: lun?.iscsi?.portal.replaceAll(",", ", ") ?? "",
+    target: lun?.iscsi?.target ?? "",
+    user: lun?.iscsi?.user ?? "",
+    password: "",
+  });
+  const [draft, bind] = useDraft(initial);
+  const [name, wwid, target, user] = [draft.name.trim(), draft.wwid.trim(), draft.target.trim(), draft.user.trim()];
+  const portals = parsePortals(draft.portals);
+  const iscsi = portals.length > 0 || target || user ? { portal: portals.join(","), target, user: user || null } : null;
+  const needsPassword = user !== "" && user !== initial.user;
+  const isComplete = name && wwid && (!iscsi || (portals.length > 0 && target)) && (!needsPassword || draft.password);
+  const body = { name, description: draft.description, iscsi, ...(draft.password && { password: draft.password }) };
+  const request: WriteRequest = lun?.is_registered
+    ? { method: "PATCH", path: `${LUN_LIST}/${lun.id}`, body: { ...body, remove_iscsi: !iscsi } }
+    : { method: "POST", path: LUN_LIST, body: { ...body, wwid } };
+  return (
+    <FormDialog
+      {...dialogProps}
+      does={lun ? catalog.actions.save : catalog.actions.create}
+      request={isComplete ? request : null}
+      fields={FIELDS}
+    >
+      {(errorOf) => (
+        <>
+          <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
+          {!lun && <Field label="WWID" {...bind("wwid")} means={texts.wwidHelp} syntaxError={errorOf("wwid")} isRequired />}
+          <Field label={catalog.metadata.description} {...bind("description")} />
+          <Field label={texts.target} {...bind("target")} means={texts.targetHelp} syntaxError={errorOf("target")} />
+          {iscsi && (
+            <>
+              <PortalsField {...bind("portals")} syntaxError={errorOf("portals")} />
+              <div className="side-by-side">
+                <Field label={catalog.storage.chapUser} {...bind("user")} syntaxError={errorOf("user")} />
+                <Field
+                  label={catalog.storage.chapPassword}
+                  {...bind("password")}
+                  type="password"
+                  autoComplete="new-password"
+                  isRequired={needsPassword}
+                />
+              </div>
+            </>
+          )}
+        </>
+      )}
+    </FormDialog>
+  );
+}

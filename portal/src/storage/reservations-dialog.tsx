@@ -1,0 +1,40 @@
+// Turns the persistent reservations of a block domain on or off, and lists the registration of each host.
+
+import { useState } from "react";
+import { Checkbox } from "../components/field.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import type { Schema } from "../schemas.ts";
+import type { DialogBaseProps } from "./dialogs.tsx";
+import { domainPath, type DomainView } from "./domain-view.ts";
+
+export function ReservationsDialog({ domain, ...dialogProps }: DialogBaseProps & { domain: DomainView }) {
+  const catalog = useCatalog();
+  const texts = catalog.storage;
+  const path = `${domainPath(domain)}/reservations`;
+  const current = useItem<Schema<"DomainReservations">>(path).value;
+  const [choice, setChoice] = useState<boolean | null>(null);
+  const enabled = choice ?? current?.enabled ?? false;
+  return (
+    <FormDialog
+      {...dialogProps}
+      does={catalog.actions.save}
+      request={current && enabled !== current.enabled ? { method: "PUT", path, body: { enabled } } : null}
+    >
+      <Checkbox label={texts.useReservations} value={enabled} change={setChoice} means={texts.reservationsHelp} />
+      {current?.enabled && (
+        <>
+          <p>{current.reserved ? texts.isReserved : texts.isNotReserved}</p>
+          <ul>
+            {current.hosts.map(({ host, status, error }) => (
+              <li key={host}>
+                {host}: {texts.registration(status)} {error && <span className="refused">{error}</span>}
+              </li>
+            ))}
+          </ul>
+        </>
+      )}
+    </FormDialog>
+  );
+}
