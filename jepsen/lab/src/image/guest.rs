@@ -2,7 +2,7 @@
 //! guest agent for the scenarios that need it, because its libraries take an emulated guest a second to unpack.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
@@ -55,6 +55,28 @@ pub fn build(dir: &LabDir, packages: &Packages, on_progress: &mut dyn FnMut(&str
     let agent_initrd = packed(dir, "guest-agent-initrd.gz", &both, &["cat"])?;
     on_progress(&format!("guest image: kernel {}, {}", kernel.version, super::host::size_text(&initrd)));
     Ok(GuestImage { kernel: kernel.image.clone(), initrd, agent_initrd })
+}
+
+/// `files` has the unpacked packages. The C library comes with the guest agent.
+pub fn scsi_tools(dir: &LabDir, packages: &Packages, files: &Path) -> Result<PathBuf> {
+    let mut archive = Archive::default();
+    let modules = packages.guest_kernel.modules.closure(&["virtio_scsi", "sd_mod"])?;
+    tree::add_module_list(&mut archive, "scsi-order", &modules, &[]);
+    for program in ["sg_persist", "iscsi-test-cu"] {
+        archive.file(&format!("bin/{program}"), 0o755, &tree::read(&files.join("usr/bin").join(program))?);
+    }
+    let directories = ["lib", "usr/lib"].map(|parent| files.join(parent).join("x86_64-linux-gnu"));
+    for entry in directories.iter().filter_map(|directory| std::fs::read_dir(directory).ok()).flatten() {
+        let entry = entry?;
+        // The link has the name that the loader looks for.
+        if entry.path().is_symlink() && entry.path().is_file() {
+            let name = format!("lib/x86_64-linux-gnu/{}", entry.file_name().display());
+            archive.file(&name, 0o755, &tree::read(&entry.path())?);
+        }
+    }
+    // An empty part of the C library, which only libibverbs still names.
+    tree::add_libraries(&mut archive, &[PathBuf::from("/lib/x86_64-linux-gnu/libpthread.so.0")].into())?;
+    packed(dir, "guest-scsi.gz", &archive.finish(), GZIP)
 }
 
 fn agent(packages: &Packages) -> Result<Vec<u8>> {

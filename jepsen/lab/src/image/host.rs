@@ -225,6 +225,7 @@ pub fn remove_old(dir: &LabDir, images: &Images) -> Result<()> {
         "guest-initrd.gz-",
         "guest-agent.gz-",
         "guest-agent-initrd.gz-",
+        "guest-scsi.gz-",
         "guest-root-initrd.gz-",
         "guest-server-initrd-",
         "host-tools.cpio-",

@@ -104,6 +104,11 @@ pub fn root_disk(dir: &LabDir, kind: root_disk::Kind, on_progress: &mut dyn FnMu
     root_disk::build(dir, &packages::fetch(dir, on_progress)?, kind, on_progress)
 }
 
+/// Builds an archive with `sg_persist`, `iscsi-test-cu` and the SCSI drivers, to append to [`Images::guest_agent_initrd`].
+pub fn guest_scsi_tools(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    guest::scsi_tools(dir, &packages::fetch(dir, on_progress)?, &packages::scsi_files(dir, on_progress)?)
+}
+
 /// Copies a disk image to the block server's path, unless a disk already exists there.
 pub fn install_disk(disk: &Path, at: &Path) -> Result<()> {
     if at.exists() {

@@ -26,6 +26,10 @@ const CLIPBOARD_LEFT_OUT: &[&str] = &["adwaita-", "libgl1-mesa-dri", "libllvm", 
 /// The programs of guests and hosts in the scenarios `topology` and `wireguard-throughput`.
 const NETWORK_PACKAGES: &[&str] = &["keepalived", "tftpd-hpa", "wireguard-tools", "iperf3"];
 
+/// Name prefixes of the packages for guests with SCSI passthrough.
+const SCSI_PACKAGES: &[&str] =
+    &["sg3-utils", "libsgutils", "libiscsi", "libcunit", "libibverbs", "librdmacm", "libnl-"];
+
 /// Name prefixes of packages that apt adds only for installing and configuring, which is skipped here. Perl is omitted
 /// too.
 const LEFT_OUT: &[&str] =
@@ -182,6 +186,16 @@ pub fn network_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<
         // keepalived links libperl through its SNMP libraries.
         let is_needed = |name: &str| name.starts_with("libperl") || !is_left_out(name);
         unpack(dir, &selected_dependencies(NETWORK_PACKAGES, is_needed)?, &root, on_progress)?;
+    }
+    Ok(root)
+}
+
+/// sg3-utils and libiscsi's tests, with their libraries except the C library.
+pub fn scsi_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let root = dir.cache().join("scsi-files");
+    if !root.exists() {
+        let is_needed = |name: &str| SCSI_PACKAGES.iter().any(|prefix| name.starts_with(prefix));
+        unpack(dir, &selected_dependencies(&["sg3-utils", "libiscsi-bin"], is_needed)?, &root, on_progress)?;
     }
     Ok(root)
 }

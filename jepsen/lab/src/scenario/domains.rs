@@ -3,6 +3,8 @@
 //! guest's host.
 
 mod direct_lun;
+mod eviction;
+mod guest_reservations;
 mod lease;
 mod multipath;
 pub mod outage;
@@ -44,6 +46,10 @@ pub enum Part {
     Multipath,
     /// A guest on a direct LUN migrates, and LUNs of a domain, a host or another VM are rejected.
     DirectLun,
+    /// A stalled host is evicted from a reserved LUN, and its guest restarts elsewhere.
+    Eviction,
+    /// One guest fences another with SCSI reservations on a multipath LUN.
+    GuestReservations,
     /// A deleted disk that is still open, and a guest whose host is falsely declared off.
     Leases,
     /// From create to delete on each type of domain.
@@ -87,6 +93,8 @@ pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()
             Part::Snapshots => script(stage, CLIENT_HOST, &format!("load {snapshots}")).await?,
             Part::Multipath => multipath::run(stage).await?,
             Part::DirectLun => direct_lun::run(stage).await?,
+            Part::Eviction => eviction::run(stage).await?,
+            Part::GuestReservations => guest_reservations::run(stage).await?,
             Part::Backup => backup(stage, snapshots).await?,
             Part::Import => import(stage).await?,
         }
@@ -147,7 +155,7 @@ async fn prepare(stage: &Stage, settings: &str) -> Result<()> {
         let lines = format!(
             "set -e; systemctl is-system-running --wait || true; {UNPACK_BUNDLE}; cd /root/domains
              modprobe -a {STORAGE_MODULES}
-             dpkg -i quorate.deb; mv guest-* /var/lib/quorate/images
+             dpkg -i quorate.deb; mv guest-vmlinuz guest-initrd.gz /var/lib/quorate/images
              echo InitiatorName=iqn.2026-01.lab:{host} >/etc/iscsi/initiatorname.iscsi
              echo 'name = \"{host}\"\naddress = \"{address}:7443\"\nreserved_memory_mib = 512\n{settings}\n{SLOW_TIMERS}' >/etc/quorate/hostd.toml
              systemctl enable --now hostd; sync"

@@ -1,0 +1,37 @@
+//! The order of the steps in `jepsen/lab/domains/guest-reservations`, and the hosts of each.
+
+use anyhow::Result;
+use futures::future::try_join_all;
+
+use super::{CLIENT_HOST, SERVER, script};
+use crate::image;
+use crate::scenario::stage::Stage;
+use crate::state::HostId;
+
+const SURVIVOR: HostId = CLIENT_HOST;
+const VICTIM: HostId = HostId(3);
+const BOTH: &[HostId] = &[SURVIVOR, VICTIM];
+
+pub async fn run(stage: &Stage) -> Result<()> {
+    let tools = image::guest_scsi_tools(&stage.dir, &mut |text| stage.log_step(text))?;
+    try_join_all(BOTH.iter().map(|host| stage.push(*host, &tools, "/root/domains/scsi-tools.gz"))).await?;
+    let steps: [(&[HostId], &str); 12] = [
+        (&[SERVER], "serve"),
+        (BOTH, "log-in"),
+        (BOTH, "start"),
+        (&[VICTIM], "register"),
+        (&[SURVIVOR], "register"),
+        (&[SURVIVOR], "restart-hostd"),
+        (&[SURVIVOR], "fence"),
+        (&[VICTIM], "check-fenced"),
+        (&[SERVER], "verify"),
+        (&[VICTIM], "unfence"),
+        (&[SURVIVOR], "conformance"),
+        (BOTH, "delete"),
+    ];
+    for (hosts, step) in steps {
+        let line = format!("guest-reservations {step}");
+        try_join_all(hosts.iter().map(|host| script(stage, *host, &line))).await?;
+    }
+    Ok(())
+}
