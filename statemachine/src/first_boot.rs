@@ -13,7 +13,7 @@ use thiserror::Error;
 use crate::ids::VmId;
 use crate::names;
 use crate::reasons;
-use crate::state::{FirstBoot, FirstUser, GuestSecret, Interface, Nic, VmSpec};
+use crate::state::{FirstBoot, FirstUser, GuestSecret, Interface, Nic, SealedDocument, VmSpec};
 
 const _: () = assert!(FirstBoot::MAX_KEYS == Seed::MAX_SSH_KEYS && FirstBoot::MAX_KEY_BYTES == Seed::MAX_SSH_KEY);
 
@@ -65,6 +65,11 @@ pub fn tidied(first_boot: &FirstBoot, vm: &str, nics: &[Nic]) -> Result<FirstBoo
         _ => return Err(FirstBootError::DnsWithoutCard),
     }
     Ok(tidy)
+}
+
+/// What validation makes of user data before it looks for the sealed form.
+pub fn tidied_document(text: &str) -> String {
+    seed::tidied_user_data(text)
 }
 
 /// The decrypted secrets of a VM. An empty value is not set.
@@ -129,6 +134,8 @@ pub fn seed_image(
 pub(crate) fn check(first_boot: &FirstBoot, spec: &VmSpec) -> Result<(), FirstBootError> {
     // Any VM id works here, because it only determines the MAC addresses. So does any hash.
     let vm = VmId::default();
+    let user_data = first_boot.user_data.as_deref().map(|text| SealedDocument::outline_of(text).to_owned());
+    let first_boot = &FirstBoot { user_data, ..first_boot.clone() };
     checked_seed(first_boot, vm, &spec.nics, &extras_of(first_boot, vm, spec, "")).map(drop)
 }
 

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::SealedDocument;
+
 /// cloud-init settings. Every host builds an identical seed disk from these and the VM's ID. A guest applies them once
 /// per ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -21,6 +23,8 @@ pub struct FirstBoot {
     pub dns: Vec<String>,
     /// User data, at most 16 KiB: `#cloud-config`, a script that starts with `#!`, a MIME message, or any other format
     /// that cloud-init detects by its first line. From feature level 13, also an Ignition config.
+    /// Responses have `******`, except `GET /v1/vms/{vm}` for those who may change the VM. In a change, that value
+    /// keeps the user data.
     pub user_data: Option<String>,
 }
 
@@ -79,7 +83,7 @@ impl FirstBoot {
 
     /// Whether the user data is an Ignition config.
     pub fn is_ignition(&self) -> bool {
-        self.user_data.as_ref().is_some_and(|text| text.starts_with('{'))
+        self.user_data.as_ref().is_some_and(|text| SealedDocument::outline_of(text).starts_with('{'))
     }
 
     /// Every release can decode these settings, but not build their seed.

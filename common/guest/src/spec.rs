@@ -7,7 +7,8 @@ use crate::layout::Layout;
 use crate::tagged::tagged_fields;
 use crate::{
     Cpu, CpuPolicy, Disk, FirstBoot, GuestSecret, HostDeviceRequest, HotplugResources, MachineType, MemoryPages,
-    MigrationPolicy, Nic, OnPanic, OnWatchdog, OsKind, ReleaseClass, Smbios, Sysprep, VmId, Volume, is_default,
+    MigrationPolicy, Nic, OnPanic, OnWatchdog, OsKind, ReleaseClass, SealedDocument, Smbios, Sysprep, VmId, Volume,
+    is_default,
 };
 
 /// The definition of a VM. It is copied into the permit when the VM starts. The default is empty and not valid for a
@@ -80,6 +81,7 @@ pub struct VmSpec {
     #[serde(default, skip_serializing_if = "is_default")]
     pub boot_order: Vec<String>,
     /// A Windows unattend file (answer file), which the guest gets on an additional CD-ROM. Omitted from JSON if empty.
+    /// Responses have `******`, except `GET /v1/vms/{vm}` for those who may change the VM.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unattend: String,
     /// The memory that automatic ballooning leaves to the guest. 0, and omitted from JSON: `memory_mib` divided by the
@@ -256,6 +258,7 @@ impl VmSpec {
         let devices = self.disks.iter().map(Disk::feature_level).chain(self.nics.iter().map(Nic::feature_level));
         let machine = self.machine.feature_level().max(self.cpu.model.feature_level());
         let first_boot = self.first_boot.as_ref().map_or(1, FirstBoot::feature_level);
-        devices.fold(Layout::of(self).feature_level().max(machine).max(first_boot), u32::max)
+        let documents = if self.has_sealed_documents() { SealedDocument::FEATURE_LEVEL } else { 1 };
+        devices.fold(Layout::of(self).feature_level().max(machine).max(first_boot).max(documents), u32::max)
     }
 }

@@ -51,7 +51,7 @@ fn merge(config: &mut Value, seed: &Seed, extras: &SeedExtras) -> Result<(), &'s
         _ => return Err("its `ignition.version` is not a version such as \"3.0.0\""),
     };
     let has_login = seed.user.is_some() || extras.password_hash.is_some();
-    if has_login && config.pointer("/ignition/config/replace/source").is_some_and(Value::is_string) {
+    if has_login && is_replaced(config) {
         return Err("its `ignition.config.replace` would discard the user and the password; use `merge`");
     }
     let has_hostname = |kind: &str| {
@@ -72,6 +72,10 @@ fn merge(config: &mut Value, seed: &Seed, extras: &SeedExtras) -> Result<(), &'s
         merge_user(users, seed, extras)?;
     }
     Ok(())
+}
+
+pub fn is_replaced(config: &Value) -> bool {
+    config.pointer("/ignition/config/replace/source").is_some_and(Value::is_string)
 }
 
 fn merge_user(users: &mut Vec<Value>, seed: &Seed, extras: &SeedExtras) -> Result<(), &'static str> {

@@ -140,6 +140,11 @@ pub fn tidied_user_data(text: &str) -> String {
     user_data::tidied(text)
 }
 
+/// Whether `text` is an Ignition config that another one replaces, so that it cannot take a user or a password.
+pub fn replaces_ignition_config(text: &str) -> bool {
+    serde_json::from_str(text).is_ok_and(|config| ignition::is_replaced(&config))
+}
+
 /// Builds the disk in [`Form::First`]. It is [`Seed::IMAGE_BYTES`] long.
 pub fn image(seed: &Seed) -> Result<Vec<u8>, SeedError> {
     image_in(Form::First, seed)

@@ -151,7 +151,7 @@ impl EventView {
 
 impl EventView {
     /// Decodes the event, for clients that fold the stream as hosts do. It is complete, except that the hash of a
-    /// token's secret is zeroed and encrypted secrets are empty.
+    /// token's secret is zeroed, encrypted secrets are empty, and user data and unattend files are masked.
     pub fn event(&self) -> Result<Event, serde_json::Error> {
         let mut data = self.data.clone();
         let mut names_cards = false;

@@ -124,6 +124,13 @@ fn an_event_is_read_back_from_the_stream_as_the_log_has_it() {
             Event::LunDefined(defined) => defined.definition.secret = Some(Sealed::default()),
             Event::VmImportChanged(changed) => changed.record.progress.clear(),
             Event::VmImportProgressed(progressed) => progressed.progress.clear(),
+            // `redact_tests.rs` checks how their user data and unattend files are masked.
+            with_spec @ (Event::VmDefined(_)
+            | Event::VmSpecChanged(_)
+            | Event::VmRunOnceInitialized(_)
+            | Event::SnapshotDefined(_)
+            | Event::TemplateDefined(_)
+            | Event::ReplicaChanged(_)) => *with_spec = crate::redact::event(with_spec.clone()),
             _ => {}
         }
         assert_eq!(serde_json::from_str::<EventView>(&json).unwrap().event().unwrap(), event);

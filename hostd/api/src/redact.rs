@@ -7,7 +7,8 @@
 use std::sync::Arc;
 
 use statemachine::Event;
-use statemachine::state::{FenceDevice, Sealed, StateEntry};
+use statemachine::backup::Replica;
+use statemachine::state::{FenceDevice, GuestDocument, GuestSecret, Sealed, StateEntry, SuspensionPhase, VmSpec};
 
 use crate::host::clear_fence_device;
 
@@ -28,13 +29,20 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         StateEntry::VmImport(_, record) => record.progress.clear(),
         StateEntry::SiteCertificate(_, certificate) => clear([&mut certificate.key]),
         StateEntry::Totp(_, totp) => clear(totp.recovery_codes.iter_mut().chain([&mut totp.secret])),
+        StateEntry::Vm(_, vm) => vm.granted_spec.iter_mut().chain([&mut vm.spec]).for_each(mask_spec),
+        StateEntry::Suspension(_, suspension) => match &mut suspension.phase {
+            SuspensionPhase::Saving { .. } => {}
+            SuspensionPhase::Suspended(saved) | SuspensionPhase::Resuming { saved, .. } => mask_spec(&mut saved.spec),
+        },
+        StateEntry::Snapshot(_, snapshot) => mask_spec(&mut snapshot.spec),
+        StateEntry::Template(_, template) => mask_spec(&mut template.spec),
+        StateEntry::Replica(_, replica) => mask_replica(replica),
         // No secrets.
         StateEntry::Site(..)
         | StateEntry::DataCenter(..)
         | StateEntry::Cluster(..)
         | StateEntry::Host(..)
         | StateEntry::RemovedHost(..)
-        | StateEntry::Vm(..)
         | StateEntry::VmName(..)
         | StateEntry::Guest(..)
         | StateEntry::Migration(..)
@@ -44,7 +52,6 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         | StateEntry::MemoryTarget(..)
         | StateEntry::Processor(..)
         | StateEntry::MigrationPolicy(..)
-        | StateEntry::Suspension(..)
         | StateEntry::Shutdown(..)
         | StateEntry::Setback(..)
         | StateEntry::Loss(..)
@@ -135,16 +142,13 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         | StateEntry::Disk(..)
         | StateEntry::DiskName(..)
         | StateEntry::Volume(..)
-        | StateEntry::Snapshot(..)
         | StateEntry::SnapshotSchedule(..)
-        | StateEntry::Template(..)
         | StateEntry::Pool(..)
         | StateEntry::PoolMember(..)
         | StateEntry::Job(..)
         | StateEntry::Attempt(..)
         | StateEntry::SiteBackup(..)
         | StateEntry::RestoredSite(..)
-        | StateEntry::Replica(..)
         | StateEntry::LostTemplateDomain(..)
         | StateEntry::RecreatedDisk(..)
         | StateEntry::DiskOverwrite(..)
@@ -190,6 +194,14 @@ pub(crate) fn event(mut event: Event) -> Event {
         Event::VmImportChanged(e) => e.record.progress.clear(),
         Event::VmImportProgressed(e) => e.progress.clear(),
         Event::RecoveryCodesReplaced(e) => clear(&mut e.recovery_codes),
+        Event::VmDefined(e) => mask_spec(&mut e.spec),
+        Event::VmSpecChanged(e) => mask_spec(&mut e.spec),
+        Event::VmRunOnceInitialized(e) => {
+            mask(GuestDocument::among(e.first_boot.as_deref_mut(), Some(&mut e.unattend)))
+        }
+        Event::SnapshotDefined(e) => mask_spec(&mut e.definition.spec),
+        Event::TemplateDefined(e) => mask_spec(&mut e.definition.spec),
+        Event::ReplicaChanged(e) => mask_replica(&mut e.replica),
         // No secrets.
         Event::SiteInitialised(_)
         | Event::DataCenterCreated(_)
@@ -227,13 +239,10 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::HostFenced(_)
         | Event::HostPowerOrdered(_)
         | Event::HostPowerAnswered(_)
-        | Event::VmDefined(_)
         | Event::VmRenamed(_)
-        | Event::VmSpecChanged(_)
         | Event::VmRunStrategyChanged(_)
         | Event::VmGenerationChanged(_)
         | Event::VmRunOnceChanged(_)
-        | Event::VmRunOnceInitialized(_)
         | Event::VmDeleted(_)
         | Event::VmDesiredChanged(_)
         | Event::VmDesiredReset(_)
@@ -389,11 +398,9 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::DiskOverwriteBegan(_)
         | Event::VolumeDefined(_)
         | Event::VolumeRemoved(_)
-        | Event::SnapshotDefined(_)
         | Event::SnapshotRemoved(_)
         | Event::SnapshotRestored(_)
         | Event::SnapshotScheduleChanged(_)
-        | Event::TemplateDefined(_)
         | Event::TemplateDomainLost(_)
         | Event::TemplateRemoved(_)
         | Event::PoolDefined(_)
@@ -408,7 +415,6 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::SiteBackupChanged(_)
         | Event::SiteRestored(_)
         | Event::SiteResumed(_)
-        | Event::ReplicaChanged(_)
         | Event::ReplicaRemoved(_)
         | Event::ClaimsChecked(_)
         | Event::VmFailedOver(_)
@@ -445,6 +451,21 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::AttemptEnded(_) => {}
     }
     event
+}
+
+/// Masks the user data and the unattend file, whether they are plain text from an earlier release or sealed.
+pub(crate) fn mask_spec(spec: &mut Arc<VmSpec>) {
+    if spec.documents().next().is_some() {
+        mask(Arc::make_mut(spec).documents_mut());
+    }
+}
+
+fn mask_replica(replica: &mut Replica) {
+    replica.update.iter_mut().flat_map(|update| &mut update.spec).for_each(mask_spec);
+}
+
+fn mask(documents: Vec<(GuestDocument, &mut String)>) {
+    documents.into_iter().for_each(|(_, text)| GuestSecret::MASK.clone_into(text));
 }
 
 fn clear_fence_devices(devices: &mut [FenceDevice]) {

@@ -54,6 +54,7 @@ fn a_state_snapshot_loses_its_secrets_and_nothing_else() {
         let entry: StateEntry = codec::decode(&bytes).unwrap();
         let is_withheld = matches!(entry, StateEntry::Remembered(..));
         let has_import_progress = matches!(entry, StateEntry::VmImport(..));
+        let has_document = has_document(&entry);
         let mut state = State::default();
         state.restore(entry);
         let sent: Vec<Vec<u8>> = Entries::of(&state).0.iter().map(|text| STANDARD.decode(text).unwrap()).collect();
@@ -62,12 +63,35 @@ fn a_state_snapshot_loses_its_secrets_and_nothing_else() {
             assert!(!has_secret(&sent), "{name} leaks a secret");
             match has_import_progress {
                 true => assert!(sent.len() < bytes.len(), "{name} keeps the importer's data"),
-                false => assert!(has_secret(&bytes) || sent == bytes, "{name} has no secret, but was changed"),
+                false => assert!(has_secret(&bytes) || has_document || sent == bytes, "{name} was changed"),
             }
         }
         with_secret += usize::from(has_secret(&bytes));
     }
     assert!(with_secret >= 6, "the golden entries no longer contain the secrets that this test searches for");
+}
+
+/// Whether the value has user data or an unattend file, at any depth, that is not masked.
+fn has_document(value: &impl std::fmt::Debug) -> bool {
+    let text = format!("{value:?}");
+    let is_unmasked = |rest: &str| !rest.starts_with('"') && !rest.starts_with("******\"");
+    ["user_data: Some(\"", "unattend: \""].iter().any(|field| text.split(field).skip(1).any(is_unmasked))
+}
+
+#[test]
+fn no_entry_or_event_keeps_user_data_or_an_unattend_file() {
+    let mut with_document = [0, 0];
+    for (name, bytes) in golden("entries.tsv") {
+        let entry: StateEntry = codec::decode(&bytes).unwrap();
+        with_document[0] += usize::from(has_document(&entry));
+        assert!(!has_document(&super::entry(entry)), "{name}");
+    }
+    for (name, bytes) in golden("events.tsv") {
+        let event = Event::decode(&codec::decode(&bytes).unwrap()).unwrap();
+        with_document[1] += usize::from(has_document(&event));
+        assert!(!has_document(&super::event(event)), "{name}");
+    }
+    assert!(with_document[0] > 0 && with_document[1] > 0, "the golden values no longer contain documents");
 }
 
 #[test]

@@ -145,7 +145,7 @@ pub struct VmSpecBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub boot_order: Option<Vec<String>>,
     /// The XML text of a Windows unattend file (answer file), at most 64 KiB, which the guest gets on an additional
-    /// CD-ROM. Every viewer of the VM can read it. An empty string removes it.
+    /// CD-ROM. Only those who may change the VM can read it. `******` keeps it, and an empty string removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unattend: Option<String>,
     /// Up to 6 DNS search domains for cloud-init. This and the following fields need feature level 13.

@@ -437,6 +437,8 @@ impl VmView {
     pub fn of(state: &State, id: VmId, vm: &Vm) -> VmView {
         let host = vm.permit.map(|permit| permit.host);
         let times = state.vm_times.get(&id).copied().unwrap_or_default();
+        let mut spec = vm.spec.clone();
+        crate::redact::mask_spec(&mut spec);
         VmView {
             id,
             name: vm.name.clone(),
@@ -469,7 +471,7 @@ impl VmView {
             suspension: state.suspensions.get(&id).map(|suspension| SuspensionView::of(state, suspension)),
             disk_fault: state.disk_faults.get(&id).cloned(),
             guest: state.guests.get(&id).cloned(),
-            spec: vm.spec.clone(),
+            spec,
             spec_pending: state.has_pending_changes(id, vm),
             run_once: state.run_once.get(&id).cloned(),
             devices: state.plugs.get(&id).map(DeviceView::of_all).unwrap_or_default(),

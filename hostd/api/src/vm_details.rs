@@ -68,7 +68,7 @@ impl VmDetails {
     pub fn of(state: &State, id: VmId, vm: &Vm) -> VmDetails {
         let view = VmView::of(state, id, vm);
         let pending_changes = match &vm.granted_spec {
-            Some(running) if view.spec_pending => changed_fields(running, &comparable_spec(&view, running)),
+            Some(running) if view.spec_pending => changed_fields(running, &comparable_spec(&view, &vm.spec, running)),
             _ => BTreeSet::new(),
         };
         let stored_disks = disks_of(&vm.spec).filter_map(|disk| Some((disk.path(), AttachedDisk::of(state, disk)?)));
@@ -91,6 +91,11 @@ impl VmDetails {
             import_hold: state.import_hold(id),
         }
     }
+
+    /// Replaces the spec, whose user data and unattend file are masked.
+    pub fn reveal(&mut self, opened: VmSpec) {
+        self.vm.spec = opened.into();
+    }
 }
 
 impl AttachedDisk {
@@ -101,10 +106,10 @@ impl AttachedDisk {
 }
 
 /// The VM's spec without the differences that `State::has_pending_changes` ignores.
-fn comparable_spec(view: &VmView, running: &VmSpec) -> VmSpec {
+fn comparable_spec(view: &VmView, defined: &VmSpec, running: &VmSpec) -> VmSpec {
     let mut spec = match &view.run_once {
-        Some(settings) => settings.comparable(&view.spec, running),
-        None => VmSpec::clone(&view.spec),
+        Some(settings) => settings.comparable(defined, running),
+        None => defined.clone(),
     };
     if spec.cpu.model.can_settle_to(running.cpu.model) {
         spec.cpu.model = running.cpu.model;

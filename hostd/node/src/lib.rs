@@ -59,7 +59,7 @@ pub mod upgrade;
 pub mod watchdog;
 pub mod work_limit;
 
-pub use power::guest_secrets;
+pub use power::{guest_documents, guest_secrets};
 
 #[doc(hidden)]
 #[deprecated(note = "use `ca`")]

@@ -85,7 +85,7 @@ const vmForm = {
   clockOffset: "Clock offset",
   clockOffsetHelp: "Minutes from UTC, such as 540 or -210, for a guest that keeps its clock in local time.",
   unattend: "Windows unattend file",
-  unattendHelp: "The XML text. Every viewer of the VM can read it.",
+  unattendHelp: "The XML text. Only those who may change the VM can read it.",
 
   boot: "Boot options",
   drives: "CD-ROM drives",
@@ -146,7 +146,7 @@ const vmForm = {
   keepsGuestPassword: "A password is set. Leave this empty to keep it. Clearing all cloud-init settings removes it.",
   removesGuestPassword: "Remove the password",
   userData: "User data",
-  userDataHelp: "#cloud-config or a script. Every viewer of the VM can read it, so do not include passwords.",
+  userDataHelp: "#cloud-config or a script. Only those who may change the VM can read it.",
 
   scheduling: "Scheduling and failure handling",
   priorityHelp: "1 to 100. When capacity is short, VMs with a higher priority start first.",

@@ -87,7 +87,7 @@ const vmForm: Catalogs["vmForm"] = {
   clockOffset: "시계 오프셋",
   clockOffsetHelp: "UTC와의 차이를 540, -210처럼 분 단위로 입력합니다. 시계를 현지 시간으로 유지하는 게스트용입니다.",
   unattend: "Windows 응답 파일",
-  unattendHelp: "XML 텍스트입니다. 가상 머신을 볼 수 있는 모든 사용자가 읽을 수 있습니다.",
+  unattendHelp: "XML 텍스트입니다. 가상 머신을 변경할 수 있는 사용자만 읽을 수 있습니다.",
 
   boot: "부팅 옵션",
   drives: "CD-ROM 드라이브",
@@ -146,7 +146,7 @@ const vmForm: Catalogs["vmForm"] = {
   keepsGuestPassword: "암호가 설정되어 있습니다. 비워 두면 유지됩니다. cloud-init 설정을 모두 지우면 암호도 제거됩니다.",
   removesGuestPassword: "암호 제거",
   userData: "사용자 데이터",
-  userDataHelp: "#cloud-config 또는 스크립트입니다. 가상 머신을 볼 수 있는 모든 사용자가 읽을 수 있으므로 암호를 넣지 마십시오.",
+  userDataHelp: "#cloud-config 또는 스크립트입니다. 가상 머신을 변경할 수 있는 사용자만 읽을 수 있습니다.",
 
   scheduling: "스케줄링 및 장애 처리",
   priorityHelp: "1~100입니다. 용량이 부족하면 우선순위가 높은 가상 머신부터 시작합니다.",

@@ -240,6 +240,12 @@ impl VmSpecChange {
     }
 
     pub fn over(&self, present: &VmSpec) -> VmSpec {
+        let mut spec = self.replace_fields(present);
+        spec.unmask_documents(present);
+        spec
+    }
+
+    fn replace_fields(&self, present: &VmSpec) -> VmSpec {
         let changed = self.clone();
         let mut spec = present.clone();
         set(&mut spec.vcpus, changed.vcpus);

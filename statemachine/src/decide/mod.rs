@@ -61,6 +61,7 @@ pub use self::network::addresses::address_problem;
 pub use self::permission::{Right, Role};
 pub use self::site::FEATURE_LEVEL;
 pub use self::site_restore::SiteRestore;
+pub use self::validate::document::CheckedDocument;
 
 use self::context::Context;
 use crate::command::{Command, IdempotencyKey, Request};

@@ -33,6 +33,7 @@ pub(super) fn start(
     attach::check_media(state, settings.cdroms.iter().flatten())?;
     let mut once = state.vm_for_run_once(known, settings);
     initialization.apply_to(Arc::make_mut(&mut once.spec));
+    Arc::make_mut(&mut once.spec).unmask_documents(&known.spec);
     let normalized = validate::vm_spec(context, &known.name, &once.spec, Some(&known.spec))?;
     if let Some(order) = settings.boot_order.as_deref().filter(|_| known.spec.machine.has_variables()) {
         check_uefi_order(known, order)?;

@@ -1,8 +1,10 @@
 //! A VM's password always reaches its guest, and ends with the settings that carry it.
 
 use statemachine::command::{Command, VmChange, VmSpecChange};
+use statemachine::decide::CheckedDocument;
 use statemachine::state::{
-    FirstBoot, FirstUser, GuestSecret, Interface, Nic, RunInitialization, RunStrategy, VmFields, VmSpec,
+    FirstBoot, FirstUser, GuestDocument, GuestSecret, Interface, Nic, RunInitialization, RunStrategy, SealedDocument,
+    VmFields, VmSpec,
 };
 use statemachine::{Rejection, VmId};
 
@@ -86,4 +88,25 @@ fn seeds_that_earlier_releases_cannot_build_need_level_13() {
     let interfaces = vec![Interface { nic: "lan".to_owned(), addresses: vec!["slaac".to_owned()], gateway: None }];
     assert!(level(user_data("#!/bin/sh")) < 12);
     assert_eq!([level(user_data("{}")), level(FirstBoot { interfaces, ..FirstBoot::default() })], [13, 13]);
+}
+
+fn with_user_data(text: &str) -> FirstBoot {
+    FirstBoot { user_data: Some(text.to_owned()), ..FirstBoot::default() }
+}
+
+#[test]
+fn a_sealed_document_is_validated_by_its_outline_and_kept_by_the_mask() {
+    let config = r#"{"ignition":{"config":{"replace":{"source":"https://example.com/"}}}}"#;
+    let outline = CheckedDocument::of(GuestDocument::UserData, config).unwrap().outline;
+    let stored = SealedDocument { ciphertext: "AAAA", outline }.to_string();
+    assert!(CheckedDocument::of(GuestDocument::UserData, &stored).is_err());
+
+    let (mut cluster, vm) = define(VmSpec::default());
+    let masked = || set_first_boot(with_user_data(GuestSecret::MASK));
+    assert!(change(&mut cluster, vm, masked()).is_err());
+    let spec = change(&mut cluster, vm, set_first_boot(with_user_data(&stored))).unwrap();
+    assert_eq!((spec.document(GuestDocument::UserData), spec.feature_level()), (Some(&*stored), 13));
+    assert_eq!(change(&mut cluster, vm, masked()).unwrap(), spec);
+    let why = change(&mut cluster, vm, set_password(sealed(1))).unwrap_err();
+    assert!(why.to_string().contains("ignition.config.replace"), "{why}");
 }

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from harness import API, MIB, Case, until
+from harness import API, MIB, Case, sh, until, with_kvm
 
 UNATTEND = '<unattend xmlns="urn:schemas-microsoft-com:unattend"><!-- one-time --></unattend>'
 
@@ -24,22 +24,32 @@ class Updates(Case):
     def spec(self, name: str) -> Any:
         return self.site.show(f"vm show {name}")["spec"]
 
-    def run_once(self, name: str, **elements: Any) -> Any:
-        """Starts and stops the VM, whose definition must not change. Returns the initialization of that run."""
+    def run_once(self, name: str, reads_seed: bool = False, **elements: Any) -> Any:
+        """Starts and stops the VM, whose definition must not change. Returns the initialization of that run.
+
+        Events mask the user data, so `reads_seed` takes it from the guest's seed disk.
+        """
         site, before = self.site, self.site.show(f"vm show {name}")
         site.json("POST", f"vms/{before['id']}/start", {"use_initialization": True, "vm": elements})
+        if reads_seed:
+            self.reach(self.vms.vm_service(before["id"]), "up")
+            seed = Path(site.show(f"vm show {name}")["host_name"], "run/vm", before["id"], "seed.img")
+            sh(f"mtype -i {seed} ::user-data >{name}.user-data")
         site.cli(f"vm stop {name} --power-off --wait")
         self.assertEqual(self.spec(name).get("first_boot"), before["spec"].get("first_boot"))
         self.assertEqual(self.spec(name), before["spec"])
         stream = site.request("GET", "/v1/events?follow=false&after_seq=0&kind=VmRunOnceInitialized")[1]
-        return json.loads(re.findall("event: event\ndata: (.*)", stream)[-1])["data"]
+        run = json.loads(re.findall("event: event\ndata: (.*)", stream)[-1])["data"]
+        if reads_seed:
+            run["first_boot"]["user_data"] = Path(f"{name}.user-data").read_text()
+        return run
 
     def test_what_comes_with_start_reaches_no_copy(self) -> None:
         site, vm, cluster = self.site, self.guest("packer"), {"name": "Default"}
         run = self.run_once("packer", initialization=BUILDER, os={"boot": {"devices": {"device": ["hd"]}}})
-        self.assertIn(BUILDER["authorized_ssh_keys"], run["first_boot"]["user_data"])
+        self.assertEqual(run["first_boot"]["user_data"], "******")
         run = self.run_once("packer", initialization={"custom_script": UNATTEND})
-        self.assertEqual((run["first_boot"], run["unattend"]), (None, UNATTEND))
+        self.assertEqual((run["first_boot"], run["unattend"]), (None, "******"))
 
         snapshot = {"id": site.json("POST", f"vms/{vm.get().id}/snapshots", {"description": "built"})["id"]}
         for path, body in [
@@ -54,12 +64,15 @@ class Updates(Case):
         site.cli("vm export packer packer.ova")
         self.assertFalse(b"one-time" in Path("packer.ova").read_bytes())
 
+    @with_kvm
     def test_start_merges_with_the_definition(self) -> None:
         self.site.json("PUT", f"vms/{self.guest('merged').get().id}", {"initialization": OWNER})
         defined = self.spec("merged")["first_boot"]
-        run = self.run_once("merged", initialization={"host_name": "once"})
+        run = self.run_once("merged", reads_seed=True, initialization={"host_name": "once"})
         self.assertEqual(run["first_boot"], defined | {"host_name": "once"})
-        kind, parts = self.run_once("merged", initialization=BUILDER)["first_boot"]["user_data"].split("\n", 1)
+        run = self.run_once("merged", reads_seed=True, initialization=BUILDER)
+        kind, parts = run["first_boot"]["user_data"].split("\n", 1)
+        self.assertIn(BUILDER["authorized_ssh_keys"], json.loads(parts)[0])
         self.assertEqual((kind, json.loads(parts)[1]), ("#cloud-config-archive", OWNER["custom_script"]))
 
     def test_each_element_of_the_initialization_changes_alone(self) -> None:

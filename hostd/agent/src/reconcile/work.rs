@@ -359,7 +359,11 @@ async fn start(launcher: Launcher, identity: GuestIdentity, spec: Arc<VmSpec>) -
     }
     let launched = {
         let launcher = launcher.clone();
-        let secrets = hostd_node::guest_secrets::fetch(&*launcher.cluster, vm, &spec).await;
+        let cluster = launcher.cluster.clone();
+        let (spec, secrets) = match hostd_node::guest_documents::opened(&*cluster, VmSpec::clone(&spec)).await {
+            Ok(opened) => (Arc::new(opened), hostd_node::guest_secrets::fetch(&*cluster, vm, &spec).await),
+            Err(why) => (spec.clone(), Err(why)),
+        };
         blocking(move || launcher.launch_with(&identity, &spec, &secrets)).await
     };
     match launched {

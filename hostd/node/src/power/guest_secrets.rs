@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hostd_api::Problem;
+use serde::de::DeserializeOwned;
 use statemachine::State;
 use statemachine::first_boot::PlainSecrets;
 use statemachine::ids::{HostId, VmId};
@@ -17,11 +18,11 @@ use crate::power::secrets::{self, SecretsRequest};
 use crate::{lease, sha_crypt};
 
 /// Part of each encryption. The VM's ID is not, because copies of a VM share its ciphertext.
-const KIND: &str = "guest";
+pub(super) const KIND: &str = "guest";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// Longer than an election.
-const RETRY_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const RETRY_LIMIT: Duration = Duration::from_secs(10);
 
 /// Has the leader encrypt a value. `field` is one of [`VmSpec::SECRET_FIELDS`].
 pub async fn seal(member: &Member, field: &str, text: &str) -> Result<GuestSecret, Problem> {
@@ -34,23 +35,9 @@ pub async fn fetch(cluster: &dyn Cluster, vm: VmId, spec: &VmSpec) -> Result<Pla
         return Ok(PlainSecrets::default());
     }
     let request = SecretsRequest::Guest { vm, ciphertexts: ciphertexts(spec) };
-    let body = Bytes::from(serde_json::to_vec(&request).map_err(|error| error.to_string())?);
-    let deadline = tokio::time::Instant::now() + RETRY_LIMIT;
-    let response = loop {
-        let leader = lease::leader(*cluster.leadership().borrow(), cluster.host());
-        let result = match leader {
-            Some(leader) => cluster.peer_call(leader, kind::SECRETS, body.clone(), REQUEST_TIMEOUT).await,
-            None => Err(ClusterRequestError("no leader is known".to_owned())),
-        };
-        match result {
-            Ok(response) => break response,
-            Err(error) if tokio::time::Instant::now() >= deadline => {
-                return Err(format!("the leader has not decrypted the guest's secrets ({error}); start the VM again"));
-            }
-            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
-        }
-    };
-    let response: Decrypted = serde_json::from_slice(&response).map_err(|_| "malformed response".to_owned())?;
+    let response: Decrypted = call_leader(cluster, &request, RETRY_LIMIT)
+        .await
+        .map_err(|error| format!("the leader has not decrypted the guest's secrets ({error}); start the VM again"))?;
     let [password, product_key, domain_password] = response?;
     let password_hash = match password.is_empty() || sha_crypt::is_hash(&password) {
         true => password.clone(),
@@ -58,6 +45,28 @@ pub async fn fetch(cluster: &dyn Cluster, vm: VmId, spec: &VmSpec) -> Result<Pla
         false => sha_crypt::hash(&password, &sha_crypt::salt_of(spec.password.ciphertext())),
     };
     Ok(PlainSecrets { password, password_hash, product_key, domain_password })
+}
+
+/// Retries until `retry_limit` has passed.
+pub(super) async fn call_leader<T: DeserializeOwned>(
+    cluster: &dyn Cluster,
+    request: &SecretsRequest,
+    retry_limit: Duration,
+) -> Result<T, String> {
+    let body = Bytes::from(serde_json::to_vec(request).map_err(|error| error.to_string())?);
+    let deadline = tokio::time::Instant::now() + retry_limit;
+    loop {
+        let leader = lease::leader(*cluster.leadership().borrow(), cluster.host());
+        let result = match leader {
+            Some(leader) => cluster.peer_call(leader, kind::SECRETS, body.clone(), REQUEST_TIMEOUT).await,
+            None => Err(ClusterRequestError("no leader is known".to_owned())),
+        };
+        match result {
+            Ok(response) => return serde_json::from_slice(&response).map_err(|_| "malformed response".to_owned()),
+            Err(error) if tokio::time::Instant::now() >= deadline => return Err(error.to_string()),
+            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+        }
+    }
 }
 
 /// The values in the order of [`VmSpec::SECRET_FIELDS`], or a failure that a retry cannot change.

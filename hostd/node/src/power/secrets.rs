@@ -20,7 +20,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use serde::{Deserialize, Serialize};
 use statemachine::fencing;
 use statemachine::ids::{HostId, Seq, VmId};
-use statemachine::state::{FenceDevice, Sealed};
+use statemachine::state::{FenceDevice, GuestDocument, Sealed};
 use statemachine::storage::{DiskId, DomainId};
 
 use super::agents::Device;
@@ -122,6 +122,8 @@ pub(crate) enum SecretsRequest {
     Guest { vm: VmId, ciphertexts: [Vec<u8>; 3] },
     /// Decrypt the CHAP password of a registered LUN, to whose target any host may log in.
     Lun(DiskId),
+    /// Decrypt the user data or the unattend file of a VM, which every host shows to its admins.
+    GuestDocument { document: GuestDocument, ciphertext: String },
 }
 
 pub(crate) fn load_keys(member: &Member) -> Result<SecretKeys, String> {
@@ -292,6 +294,9 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
         }
         SecretsRequest::Guest { vm, ciphertexts } => {
             serde_json::to_vec(&crate::guest_secrets::decrypt(member, from, vm, ciphertexts)?)
+        }
+        SecretsRequest::GuestDocument { document, ciphertext } => {
+            serde_json::to_vec(&super::guest_documents::decrypt(member, document, &ciphertext)?)
         }
         SecretsRequest::Repository(name) => {
             let fold = member.fold();

@@ -121,11 +121,14 @@ async fn update(
             "this site lacks the VM's cluster or project; choose a cluster with `quorate standby add --cluster`".into(),
         );
     }
-    let saved: Box<SavedVm> = serde_json::from_value(manifest.definition).map_err(|error| {
+    let mut saved: Box<SavedVm> = serde_json::from_value(manifest.definition).map_err(|error| {
         format!(
             "cannot read the VM definition of backup {backup}: {error}; if a newer release made it, upgrade this site"
         )
     })?;
+    let known = fold.state.vms.get(&vm).map(|it| &*it.spec);
+    let sealed = hostd_node::guest_documents::seal_saved(&link.member, &mut saved.spec, known).await;
+    sealed.map_err(|problem| problem.sentence())?;
     let (label, claim) = (manifest.label, saved.replica.claim);
     let at_ms = at_ms.unwrap_or(label.at_ms);
     let point = RecoveryPoint { backup, claim, at_ms, was_running: label.consistency != "stopped" };

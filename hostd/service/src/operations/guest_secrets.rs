@@ -1,12 +1,14 @@
-//! Encrypts the write-only values in a request about a VM.
+//! Encrypts the write-only values, the user data and the unattend file in a request about a VM.
 
 use std::fmt::Debug;
 
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::secret::SecretText;
-use hostd_node::guest_secrets;
-use statemachine::state::{GuestSecret, VmFields, VmSpec};
+use hostd_api::spec::VmSpecBody;
+use hostd_node::{guest_documents, guest_secrets};
+use statemachine::VmId;
+use statemachine::state::{FirstBoot, GuestDocument, GuestSecret, VmFields, VmSpec};
 
 use super::Writer;
 
@@ -49,10 +51,28 @@ impl SealedSecrets {
     }
 }
 
+/// Call it after [`SealedSecrets::of`], because a retry has other ciphertexts. `vm` is the VM that the request changes.
+pub(super) async fn seal_documents(
+    writer: &Writer,
+    first_boot: &mut Option<FirstBoot>,
+    unattend: &mut Option<String>,
+    vm: Option<VmId>,
+) -> Result<(), Problem> {
+    let (member, documents) = (&writer.host.member, GuestDocument::among(first_boot.as_mut(), unattend.as_mut()));
+    if documents.is_empty() {
+        return Ok(());
+    }
+    let known = vm.and_then(|vm| member.fold().state.vms.get(&vm).map(|it| it.spec.clone()));
+    // Boxed, so that other writes do not copy this large future.
+    Box::pin(guest_documents::seal_request(member, documents, known.as_deref())).await
+}
+
 /// A definition that was copied from a response would otherwise give a VM without its password.
-pub(super) fn reject_masks(texts: [Option<&SecretText>; 3]) -> Result<(), Problem> {
-    let is_mask = |text: &Option<&SecretText>| text.is_some_and(|text| text.expose() == GuestSecret::MASK);
-    let Some(index) = texts.iter().position(is_mask) else { return Ok(()) };
-    let why = format!("`{}` is the placeholder from a response, not a value", VmSpec::SECRET_FIELDS[index]);
+pub(super) fn reject_masks(spec: &VmSpecBody) -> Result<(), Problem> {
+    let secrets = VmSpec::SECRET_FIELDS.into_iter().zip(spec.secrets().map(|text| text.map(SecretText::expose)));
+    let documents = [spec.first_boot.as_ref().and_then(|it| it.user_data.as_deref()), spec.unattend.as_deref()];
+    let mut fields = secrets.chain(GuestDocument::ALL.map(GuestDocument::field).into_iter().zip(documents));
+    let Some((field, _)) = fields.find(|(_, text)| *text == Some(GuestSecret::MASK)) else { return Ok(()) };
+    let why = format!("`{field}` is the placeholder from a response, not a value");
     Err(Problem::new(Code::BadRequest, why).action("specify the value or omit the field"))
 }

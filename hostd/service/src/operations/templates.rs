@@ -17,7 +17,7 @@ use statemachine::state::{PoolKey, Roles, Scope, UserRole};
 use statemachine::storage::{TemplateId, VmPool};
 use statemachine::{State, names};
 
-use super::guest_secrets::SealedSecrets;
+use super::guest_secrets::{self, SealedSecrets};
 use super::project_access::{is_selected, is_selected_or_shared};
 use super::{FilteredReader, Writer};
 
@@ -111,8 +111,9 @@ pub async fn clone_with(
     }
     let request = (cluster, &body, id.as_ref().map(|id| id.0), keep_tpm);
     let (writer, secrets) = SealedSecrets::of(writer, body.spec.secrets(), &request).await?;
-    let (writer, VmClone { name, from, full, storage, spec }) = (&writer, body);
+    let (writer, VmClone { name, from, full, storage, mut spec }) = (&writer, body);
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
+    guest_secrets::seal_documents(writer, &mut spec.first_boot, &mut spec.unattend, None).await?;
     let paths = super::vms::paths_of(&spec).collect();
     let mut change = Box::new(statemachine::command::VmSpecChange::from(spec));
     secrets.apply_to(&mut change.fields);

@@ -161,7 +161,9 @@ pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Pr
     // A role on the VM or on its cluster does not allow downloading its disks.
     let scope = state.project_of_vm(id).filter(|it| state.projects.contains(it)).map_or(Scope::Site, Scope::Project);
     require(requester.caller.on(state, scope), state, Right::Administer)?;
-    let vm = VmView::of(state, id, vm);
+    let spec = hostd_node::guest_documents::opened(requester.host.member.node(), (*vm.spec).clone()).await;
+    let spec = spec.map_err(|why| Problem::new(Code::BadRequest, format!("cannot export VM {}: {why}", vm.name)))?;
+    let vm = VmView { spec: spec.into(), ..VmView::of(state, id, vm) };
     let contents = Contents::of(&vm);
     let sizes_of = |disk: &ExportedDisk<'_>| {
         let view = DiskView::of(state, disk.id, BTreeSet::new());

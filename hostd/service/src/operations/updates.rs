@@ -11,7 +11,7 @@ use hostd_api::write::WriteResponse;
 use statemachine::command::{AtomicPart, Command, HostChange};
 use statemachine::state::{MachineType, Vm};
 
-use super::guest_secrets::SealedSecrets;
+use super::guest_secrets::{self, SealedSecrets};
 use super::{Writer, image_check, vms};
 
 const PARTLY_APPLIED: &str = "; other changes of this request were applied";
@@ -30,6 +30,9 @@ pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<VmUpdat
             disks.extend_from_slice(&plug.disks);
         }
         image_check::check(writer, disks.iter()).await?;
+        if let Some(spec) = &mut patch.spec {
+            guest_secrets::seal_documents(writer, &mut spec.first_boot, &mut spec.unattend, Some(vm)).await?;
+        }
         let scheduling = patch.scheduling.take().map(|body| Box::new(body.into()));
         let mut change = Box::new(patch.into_change());
         secrets.apply_to(&mut change.spec.fields);

@@ -13,15 +13,17 @@ use hostd_api::vm::{PlacementExplanationView, VmCreate, VmMemory, VmPatch, VmRun
 use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
+use hostd_node::guest_documents;
 use statemachine::command::{Command, InventoryCommand, NewObject, VmSubject};
 use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
-use statemachine::state::{Roles, RunInitialization};
+use statemachine::state::{Permission, Roles, RunInitialization, Scope, VmSpec};
 use statemachine::{Fold, HostId, Seq, State, VmId};
 
 use super::guest_secrets::{self, SealedSecrets};
 use super::project_access::is_selected;
 use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
+use crate::auth::Right;
 use crate::cluster::Cluster;
 use crate::preflight;
 use crate::work_limit::WorkLimit;
@@ -40,10 +42,11 @@ pub(super) fn paths_of(spec: &VmSpecBody) -> impl Iterator<Item = String> {
 }
 
 async fn define(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
-    guest_secrets::reject_masks(body.spec.secrets())?;
+    guest_secrets::reject_masks(&body.spec)?;
     let (writer, secrets) =
         SealedSecrets::of(writer, body.spec.secrets(), &(&body, id.as_ref().map(|id| id.0))).await?;
-    let (writer, VmCreate { name, cluster, run_strategy, spec, scheduling }) = (&writer, body);
+    let (writer, VmCreate { name, cluster, run_strategy, mut spec, scheduling }) = (&writer, body);
+    guest_secrets::seal_documents(writer, &mut spec.first_boot, &mut spec.unattend, None).await?;
     image_check::check(writer, spec.disks.iter().flatten()).await?;
     let mut spec = spec.into_spec();
     secrets.apply_to_spec(&mut spec);
@@ -81,7 +84,8 @@ pub async fn run_once_with(writer: &Writer, name: &str, body: VmRunOnceBody) -> 
     let (writer, SealedSecrets(secrets)) = SealedSecrets::of(writer, texts, &(vm, &body)).await?;
     let paths = body.cdroms.clone().unwrap_or_default();
     let settings = VmRunOnce { host: None, boot_order: body.boot_order, cdroms: body.cdroms }.into_settings();
-    let VmRunOnceBody { first_boot, unattend, dns_search, sysprep, .. } = body;
+    let VmRunOnceBody { mut first_boot, mut unattend, dns_search, sysprep, .. } = body;
+    guest_secrets::seal_documents(&writer, &mut first_boot, &mut unattend, Some(vm)).await?;
     let initialization = Box::new(RunInitialization { first_boot, unattend, dns_search, sysprep, secrets });
     let command = match initialization.is_empty() {
         true => Command::VmRunOnce { vm, host, settings, objections: Vec::new() },
@@ -135,8 +139,22 @@ pub async fn list(
     Ok((seq, ids.into_iter().filter_map(view)))
 }
 
+/// The only read that has the user data and the unattend file, for those who may change the VM.
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<VmDetails>, Problem> {
-    reader.item(query, |state| reader.caller.vm(state, name).map(|(id, vm)| VmDetails::of(state, id, vm))).await
+    let member = &reader.host.member;
+    let fold = member.read(query).await?;
+    let (id, vm) = reader.caller.vm(&fold.state, name)?;
+    let mut item = VmDetails::of(&fold.state, id, vm);
+    // In the past, the VM may have had another owner.
+    let scope = if query.at.is_some() { Scope::Site } else { Scope::Vm(id) };
+    let may_edit = |state: &State| {
+        reader.caller.for_permissions(state, &[Permission::VmEdit]).on(state, scope).require(Right::Administer).is_ok()
+    };
+    let is_revealed = vm.spec.documents().next().is_some() && may_edit(&member.fold().state);
+    if is_revealed {
+        item.reveal(Box::pin(guest_documents::opened_for_response(member.node(), VmSpec::clone(&vm.spec))).await);
+    }
+    Ok(Item { applied_seq: fold.head.seq, item })
 }
 
 pub fn actions(reader: &Reader, name: &str) -> Result<Item<VmActions>, Problem> {

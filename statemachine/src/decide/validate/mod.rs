@@ -1,6 +1,7 @@
 //! Validation of user input: names, addresses, paths and sizes. Every length is bounded here, so that the log and the
 //! hosts never see an unexpected one.
 
+pub(super) mod document;
 mod first_boot;
 mod host_devices;
 mod identity;

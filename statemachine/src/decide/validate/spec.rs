@@ -9,7 +9,7 @@ use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{
     BlockSize, Disk, DiskBus, DiskFormat, FirstBoot, Interface, MigrationPolicy, Nic, OsKind, RateLimit, ReleaseClass,
-    VmSpec, Volume,
+    SealedDocument, VmSpec, Volume,
 };
 use crate::storage::direct_lun::{direct_lun_wwid, is_wwid, normalize_direct_luns};
 
@@ -272,7 +272,11 @@ fn first_boot(context: &Context<'_>, name: &str, spec: &mut VmSpec, known: Optio
     let first_boot = first_boot::tidied(&first_boot, name, &spec.nics).map_err(reject)?;
     let bounds = [
         ("name servers", first_boot.dns.len(), FirstBoot::MAX_DNS),
-        ("bytes of user data", first_boot.user_data.as_ref().map_or(0, String::len), FirstBoot::MAX_USER_DATA_BYTES),
+        (
+            "bytes of user data",
+            first_boot.user_data.as_deref().map_or(0, SealedDocument::plain_bytes_of),
+            FirstBoot::MAX_USER_DATA_BYTES,
+        ),
     ];
     if let Some((what, count, max)) = bounds.into_iter().find(|(_, count, max)| count > max) {
         return Err(invalid("cloud-init settings", reasons::cloud_init_limit(&count, &what, &max)));
@@ -309,7 +313,12 @@ fn unattend(spec: &mut VmSpec, known: Option<&VmSpec>) -> Result<(), Rejection> 
         let why = reasons::UNATTEND_NEEDS_FIRMWARE;
         return Err(invalid("unattend file", why));
     }
-    if known.is_none_or(|known| known.unattend != spec.unattend) {
+    if SealedDocument::parse(&spec.unattend).is_some() {
+        let bytes = SealedDocument::plain_bytes_of(&spec.unattend);
+        if bytes > seed::unattend::MAX_BYTES {
+            return Err(invalid("unattend file", seed::unattend::UnattendError::TooLarge(bytes).to_string()));
+        }
+    } else if known.is_none_or(|known| known.unattend != spec.unattend) {
         spec.unattend =
             seed::unattend::normalized(&spec.unattend).map_err(|error| invalid("unattend file", error.to_string()))?;
     }

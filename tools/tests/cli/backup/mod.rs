@@ -4,6 +4,7 @@ mod copies;
 mod failures;
 mod files;
 mod groups;
+mod guest_documents;
 mod guests;
 mod identity;
 mod immutability;

@@ -1,12 +1,15 @@
 //! Describes the backup of a checkpoint, a template or a disk to the worker.
 
+use std::sync::Arc;
+
 use backup_protocol::{
     BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, GroupLabel, HISTORY_KEY, InputLayer, KIND_KEY, Label, Manifest,
     ManifestDisk, OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice,
 };
 use hostd_api::backup::global_id;
+use hostd_node::guest_documents;
 use statemachine::backup::{BackupObject, BackupTaskOption, Repository};
-use statemachine::command::{SavedDisk, SavedReplica, SavedVm};
+use statemachine::command::{SavedDisk, SavedObject, SavedReplica, SavedVm};
 use statemachine::state::{DiskFormat, VmSpec};
 use statemachine::storage::{Consistency, DiskId, Snapshot, VolumeId};
 use statemachine::{Seq, State, VmId};
@@ -14,9 +17,10 @@ use storage::volumes::{Layer, Volumes};
 use storage::{Error, PathContext, Result};
 
 use super::retention;
+use crate::storage::Storage;
 
 pub(super) fn of(
-    volumes: &Volumes,
+    storage: &Storage,
     state: &State,
     task: Seq,
     vm: VmId,
@@ -27,12 +31,13 @@ pub(super) fn of(
     let last = state.protection(vm, repository).and_then(|protection| protection.last.as_ref());
     let last = last.filter(|_| state.backup_task_options.get(&task) != Some(&BackupTaskOption::FullRead));
     let previous = last.and_then(|last| state.snapshots.get(&(vm, last.checkpoint)));
-    let saved = saved_vm(state, vm, checkpoint).ok_or(Error::Interrupted)?;
+    let mut saved = saved_vm(state, vm, checkpoint).ok_or(Error::Interrupted)?;
+    open_documents(storage, &mut saved.spec)?;
     let (mut disks, mut sources) = (Vec::new(), Vec::new());
     for (disk, top) in &checkpoint.volumes {
         let name = state.disks.get(disk).map_or_else(|| disk.to_string(), |disk| disk.name.clone());
         disks.push(ManifestDisk { id: disk.to_string(), name, size_bytes: saved.disks[disk].bytes });
-        let chain = input_chain(volumes, state, *top)?;
+        let chain = input_chain(&storage.volumes, state, *top)?;
         sources.push(DiskInput { chain, changed_layers: changed_layers(state, *disk, *top, previous) });
     }
     let consistency = match checkpoint.consistency {
@@ -75,19 +80,22 @@ pub(super) fn of(
 
 /// Reads all data, because no checkpoint identifies the changes. No guest writes to the object meanwhile.
 pub(super) fn of_object(
-    volumes: &Volumes,
+    storage: &Storage,
     state: &State,
     task: Seq,
     object: BackupObject,
     schedule: Option<String>,
 ) -> Result<BackupOrder> {
-    let saved = state.saved_object(object).ok_or(Error::Interrupted)?;
+    let mut saved = state.saved_object(object).ok_or(Error::Interrupted)?;
+    if let SavedObject::Template { definition, .. } = &mut saved {
+        open_documents(storage, Arc::make_mut(&mut definition.spec))?;
+    }
     let (mut disks, mut sources) = (Vec::new(), Vec::new());
     for (id, disk) in saved.disks() {
         let top = state.disks.get(&id).and_then(|it| it.top).ok_or(Error::Interrupted)?;
         let name = disk.name.clone().unwrap_or_default();
         disks.push(ManifestDisk { id: id.to_string(), name, size_bytes: disk.bytes });
-        sources.push(DiskInput { chain: input_chain(volumes, state, top)?, changed_layers: None });
+        sources.push(DiskInput { chain: input_chain(&storage.volumes, state, top)?, changed_layers: None });
     }
     let kind = match object {
         BackupObject::Disk(_) => BackupKind::Disk,
@@ -110,6 +118,17 @@ pub(super) fn of_object(
         schedule,
     };
     Ok(BackupOrder { manifest: Manifest { label, disks, definition }, sources, parent: None, recheck: None })
+}
+
+/// The repository encrypts the definition with its own key, which a site that restores it has.
+fn open_documents(storage: &Storage, spec: &mut VmSpec) -> Result {
+    if spec.has_sealed_documents() {
+        let (cluster, sealed) = (storage.log.cluster.clone(), spec.clone());
+        let opened = storage.log.wait(async move { guest_documents::opened_for_backup(&*cluster, sealed).await })?;
+        *spec =
+            opened.map_err(|why| if storage.log.is_current() { Error::Refused(why) } else { Error::Interrupted })?;
+    }
+    Ok(())
 }
 
 fn input_chain(volumes: &Volumes, state: &State, top: VolumeId) -> Result<Vec<InputLayer>> {

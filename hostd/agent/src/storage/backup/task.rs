@@ -142,10 +142,10 @@ impl Attempt<'_> {
         let access = access(self.storage, &task.repository)?;
         match &task.work {
             BackupWork::Backup { vm, schedule, .. } => {
-                let (volumes, schedule) = (&self.storage.volumes, schedule.clone());
+                let (storage, schedule) = (self.storage, schedule.clone());
                 let order = match state.object_of_task(self.id) {
-                    Some(object) => order::of_object(volumes, state, self.id, object, schedule)?,
-                    None => order::of(volumes, state, self.id, *vm, &task.repository, schedule)?,
+                    Some(object) => order::of_object(storage, state, self.id, object, schedule)?,
+                    None => order::of(storage, state, self.id, *vm, &task.repository, schedule)?,
                 };
                 let Response::Stored(stored) = self.call(&access, Operation::Backup(Box::new(order)))? else {
                     return Err(unexpected_response());

@@ -54,6 +54,8 @@ pub(super) struct Initialization {
     timezone: Option<String>,
     regenerates_keys: Option<bool>,
     script: Option<String>,
+    /// `custom_script` is the placeholder from a response, which keeps the script.
+    has_masked_script: bool,
     /// By the names in [`Sysprep`].
     windows: Vec<(&'static str, String)>,
     /// In the order of [`VmSpec::SECRET_FIELDS`].
@@ -143,6 +145,8 @@ impl Initialization {
         for (element, name) in WINDOWS_ELEMENTS {
             windows.extend(trimmed(element)?.map(|value| (name, value)));
         }
+        let script = input.text("custom_script")?.map(|text| if text.trim().is_empty() { String::new() } else { text });
+        let has_masked_script = script.as_deref().is_some_and(|text| text.trim() == GuestSecret::MASK);
         let product_key = read_secret(&input, "windows_license_key")?.map(|key| key.trim().to_owned());
         Ok(Some(Initialization {
             interfaces: nic_configurations::read(&input)?,
@@ -154,7 +158,8 @@ impl Initialization {
             ssh_keys: input.text("authorized_ssh_keys")?.map(|text| split(text, &['\n'])),
             timezone: trimmed("timezone")?,
             regenerates_keys: input.flag("regenerate_ssh_keys")?,
-            script: input.text("custom_script")?.map(|text| if text.trim().is_empty() { String::new() } else { text }),
+            script: script.filter(|_| !has_masked_script),
+            has_masked_script,
             windows,
             secrets: [read_secret(&input, "root_password")?, product_key, None],
             ..Default::default()
@@ -227,6 +232,11 @@ impl Initialization {
             let mut fields = disabled(vm);
             fields["unattend"] = json!(unattend);
             return Ok(fields);
+        }
+        if self.has_masked_script && vm.spec.documents().next().is_none() {
+            return Err(crate::Fault::bad_request(
+                "`custom_script` is the placeholder from a response, and the VM has no script; send the script itself",
+            ));
         }
         let provisioner = self.provisioner(vm);
         let is_sysprep = provisioner == Provisioner::Sysprep;
@@ -302,6 +312,11 @@ impl Initialization {
             }
         }
         data.write(&mut merged)?;
+        if data.script == GuestSecret::MASK && merged.user_data != current.user_data {
+            return Err(crate::Fault::bad_request(
+                "these settings share the VM's user data, which cannot be read; send `custom_script` with them",
+            ));
+        }
         // Empty settings would also remove the password and the search domains.
         let is_needed = merged.is_unset() && (has_password || has_search);
         Ok((merged != current && !is_needed).then_some(merged))

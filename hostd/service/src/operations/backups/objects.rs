@@ -119,6 +119,7 @@ pub(super) async fn restore(
             }
             let spec = Arc::make_mut(&mut definition.spec);
             warnings.extend(restore::remove_missing_disks(state, spec, true));
+            Box::pin(hostd_node::guest_documents::seal_saved(&writer.host.member, spec, None)).await?;
         }
     }
     let on_domain = |domain| {

@@ -147,6 +147,7 @@ pub async fn restore_with(
         return objects::restore(writer, order, (&info, &definition), body, about_backup).await;
     }
     let mut vm: SavedVm = parse_definition(&info, &definition)?;
+    Box::pin(hostd_node::guest_documents::seal_saved(&writer.host.member, &mut vm.spec, None)).await?;
     let (name, fold) = (body.name.unwrap_or_else(|| info.label.vm_name.clone()), writer.host.member.fold());
     let origin = BackupOrigin::of(&fold.state, &info.label, &definition);
     if matches!(body.mode, RestoreMode::Lost | RestoreMode::Overwrite) && name == info.label.vm_name {

@@ -40,6 +40,11 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
         Err(ClientError::Problem(problem)) if problem.status == 403 => return Err(ClientError::Problem(problem).into()),
         _ => {}
     }
+    if vm.spec.documents().any(|text| text == statemachine::state::GuestSecret::MASK) {
+        let why = "the VM's user data or unattend file cannot be decrypted; if the site has a leader, set it again or \
+                   remove it with `quorate vm set`";
+        return Err(failed(io::Error::other(why)));
+    }
     let is_of_export = |name: &&str| name.strip_prefix(SNAPSHOT_PREFIX).is_some_and(|time| time.parse::<u64>().is_ok());
     for other in snapshot::list(context, name).await?.item.snapshots.iter().map(|it| &*it.name).filter(is_of_export) {
         output::warn(&format!(

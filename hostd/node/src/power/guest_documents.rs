@@ -1,0 +1,122 @@
+//! The user data and the unattend file of a VM. The log has them encrypted. The leader decrypts them for any host but
+//! a witness, because each of them serves the API and makes backups (ADR 0084).
+
+use std::time::Duration;
+
+use data_encoding::BASE64_NOPAD;
+use hostd_api::Problem;
+use statemachine::decide::CheckedDocument;
+use statemachine::state::{GuestDocument, GuestSecret, Sealed, SealedDocument, VmSpec};
+
+use super::guest_secrets::{KIND, RETRY_LIMIT, call_leader};
+use super::secrets::{self, SecretsRequest};
+use crate::cluster::Cluster;
+use crate::member::Member;
+
+/// Validates and encrypts the documents of a request. `known` is the definition that they replace.
+pub async fn seal_request(
+    member: &Member,
+    documents: Vec<(GuestDocument, &mut String)>,
+    known: Option<&VmSpec>,
+) -> Result<(), Problem> {
+    for (document, text) in documents {
+        let stored = known.and_then(|known| known.document(document));
+        match CheckedDocument::of(document, text) {
+            Ok(checked) => seal(member, document, checked, stored, text).await?,
+            // Both keep the stored value, which an earlier release may have accepted by other rules.
+            Err(_) if text.as_str() == GuestSecret::MASK || stored == Some(text.as_str()) => {}
+            Err(rejection) => return Err(Problem::from(&rejection)),
+        }
+    }
+    Ok(())
+}
+
+/// Encrypts the documents of a definition from a backup. The state machine judges those that are not valid.
+pub async fn seal_saved(member: &Member, spec: &mut VmSpec, known: Option<&VmSpec>) -> Result<(), Problem> {
+    for (document, text) in spec.documents_mut() {
+        if let Ok(checked) = CheckedDocument::of(document, text) {
+            seal(member, document, checked, known.and_then(|known| known.document(document)), text).await?;
+        } else if let Some(sealed) = SealedDocument::parse(&statemachine::first_boot::tidied_document(text)) {
+            // The backup's site could not decrypt it, and a restore must not be a way to have ciphertexts decrypted.
+            *text = SealedDocument { ciphertext: "", ..sealed }.to_string();
+        }
+    }
+    Ok(())
+}
+
+async fn seal(
+    member: &Member,
+    document: GuestDocument,
+    checked: CheckedDocument,
+    stored: Option<&str>,
+    text: &mut String,
+) -> Result<(), Problem> {
+    if member.fold().state.feature_level() < SealedDocument::FEATURE_LEVEL {
+        return Ok(());
+    }
+    // Another ciphertext of the same text would be a pending change of the VM.
+    if let Some(stored) = stored.filter(|stored| SealedDocument::parse(stored).is_some())
+        && open(member.node(), document, stored, Duration::ZERO).await.ok().flatten().as_ref() == Some(&checked.text)
+    {
+        stored.clone_into(text);
+        return Ok(());
+    }
+    let ciphertext = BASE64_NOPAD.encode(&secrets::seal_named(member, KIND, document.field(), checked.text).await?.0);
+    *text = SealedDocument { ciphertext: &ciphertext, outline: checked.outline }.to_string();
+    Ok(())
+}
+
+/// The plain text of a stored document. `None` if this site does not have its key.
+async fn open(
+    cluster: &dyn Cluster,
+    document: GuestDocument,
+    stored: &str,
+    retry_limit: Duration,
+) -> Result<Option<String>, String> {
+    let Some(sealed) = SealedDocument::parse(stored) else { return Ok(Some(stored.to_owned())) };
+    let request = SecretsRequest::GuestDocument { document, ciphertext: sealed.ciphertext.to_owned() };
+    call_leader(cluster, &request, retry_limit)
+        .await
+        .map_err(|error| format!("the leader has not decrypted the VM's {} ({error}); try again", document.field()))
+}
+
+/// `spec` with its documents in plain text, for its guest or an export.
+pub async fn opened(cluster: &dyn Cluster, mut spec: VmSpec) -> Result<VmSpec, String> {
+    for (document, text) in spec.documents_mut() {
+        let Some(plain) = open(cluster, document, text, RETRY_LIMIT).await? else {
+            return Err(format!(
+                "the VM's {} cannot be decrypted, because another site encrypted it or a recovery lost its key; set it \
+                 again or remove it with `quorate vm set`",
+                document.field()
+            ));
+        };
+        *text = plain;
+    }
+    Ok(spec)
+}
+
+/// Like [`opened`], but a document without a key stays sealed, so that the VM's disks are still backed up.
+pub async fn opened_for_backup(cluster: &dyn Cluster, mut spec: VmSpec) -> Result<VmSpec, String> {
+    for (document, text) in spec.documents_mut() {
+        if let Some(plain) = open(cluster, document, text, RETRY_LIMIT).await? {
+            *text = plain;
+        }
+    }
+    Ok(spec)
+}
+
+/// Like [`opened`], but masks what cannot be decrypted at once, because reads work without a leader.
+pub async fn opened_for_response(cluster: &dyn Cluster, mut spec: VmSpec) -> VmSpec {
+    for (document, text) in spec.documents_mut() {
+        let plain = open(cluster, document, text, Duration::ZERO).await.ok().flatten();
+        *text = plain.unwrap_or_else(|| GuestSecret::MASK.to_owned());
+    }
+    spec
+}
+
+/// The leader's side of [`open`]. The name of the field is part of the encryption, so this decrypts no password.
+pub(crate) fn decrypt(member: &Member, document: GuestDocument, ciphertext: &str) -> Result<Option<String>, String> {
+    let keys = secrets::load_keys(member)?;
+    let sealed = BASE64_NOPAD.decode(ciphertext.as_bytes()).ok().map(Sealed);
+    Ok(sealed.and_then(|sealed| keys.open_named(KIND, document.field(), &sealed)))
+}
