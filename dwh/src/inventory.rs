@@ -219,6 +219,8 @@ fn domain_row(state: &State, id: DomainId, seq: i64, at_ms: i64) -> Option<Domai
         DomainPlace::Local { path, .. } => ("local", path.clone()),
         DomainPlace::Shared { path } => ("shared", path.clone()),
         DomainPlace::Nfs { export, .. } => ("nfs", export.clone()),
+        DomainPlace::Cephfs { file_system, path, .. } => ("cephfs", format!("{file_system}:{path}")),
+        DomainPlace::Rbd { pool, image, .. } => ("rbd", format!("{pool}/{image}")),
         DomainPlace::Block { iscsi: Some(iscsi), .. } => ("iscsi", iscsi.target.clone()),
         DomainPlace::Block { luns, iscsi: None } => ("block", luns.join(" ")),
     };

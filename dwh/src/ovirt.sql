@@ -163,7 +163,8 @@ WINDOW same AS (PARTITION BY e.entity);
 CREATE OR REPLACE VIEW storage_domain_configuration AS
 SELECT ovirt.version(d.seq, e.entity) AS history_id, e.uuid::UUID AS storage_domain_id, d.name::VARCHAR AS storage_domain_name,
        1::SMALLINT AS storage_domain_type,
-       CASE d.storage_type WHEN 'nfs' THEN 1 WHEN 'block' THEN 2 WHEN 'iscsi' THEN 3 WHEN 'local' THEN 4 ELSE 6 END::SMALLINT AS storage_type,
+       CASE d.storage_type WHEN 'nfs' THEN 1 WHEN 'block' THEN 2 WHEN 'rbd' THEN 2 WHEN 'iscsi' THEN 3 WHEN 'local' THEN 4
+                           ELSE 6 END::SMALLINT AS storage_type,
        ovirt.moment(MIN(d.at_ms) OVER same) AS create_date,
        CASE WHEN d.seq > MIN(d.seq) OVER same THEN ovirt.moment(d.at_ms) END AS update_date,
        CASE WHEN d.removed = 1 THEN ovirt.moment(d.at_ms) END AS delete_date

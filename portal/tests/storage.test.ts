@@ -226,6 +226,17 @@ test("an iSCSI domain is added with several portals, which can be changed", asyn
   assert.deepEqual(await axeViolations(page), []);
   assert.deepEqual(await submit(), { method: "POST", path: "/v1/storage", body: { name: "fast", place, password: "secret" } });
 
+  await button(page, "Create storage domain").click();
+  await dialog.getByLabel("Type").selectOption("rbd");
+  const cephKey = `AQ${"A".repeat(36)}==`;
+  const rbd = { Name: "ceph", Monitors: "127.0.0.1", "Ceph user": "client.q", "Ceph key": cephKey, "RBD pool": "vms", "RBD image": "site" };
+  for (const [label, value] of Object.entries(rbd)) await dialog.getByLabel(label).fill(value);
+  assert.deepEqual((await submit())?.body, {
+    name: "ceph",
+    place: { rbd: { ceph: { monitors: ["127.0.0.1:6789"], client: "q" }, pool: "vms", image: "site" } },
+    password: cephKey,
+  });
+
   await button(page, "Actions for fast").click();
   await page.getByRole("menuitem", { name: "Edit portals" }).click();
   await sheet.take(page, "portals");

@@ -6,6 +6,7 @@ use crate::Family;
 #[non_exhaustive]
 pub enum Package {
     Bzip2,
+    Ceph,
     DeviceMapper,
     FenceAgents,
     Gzip,
@@ -38,6 +39,7 @@ impl Package {
     pub fn name(self, family: Family) -> &'static str {
         let (debian, enterprise_linux) = match self {
             Package::Bzip2 => ("bzip2", "bzip2"),
+            Package::Ceph => ("ceph-common", "ceph-common"),
             Package::DeviceMapper => ("dmsetup", "device-mapper"),
             Package::FenceAgents => ("fence-agents", "fence-agents-all"),
             Package::Gzip => ("gzip", "gzip"),

@@ -3,6 +3,7 @@
 //!
 //! - [`medium`]: resolves a domain's location to a directory or devices, using [`nfs`], [`iscsi`] and [`lun`]
 //!   (multipath).
+//! - [`ceph`]: mounts CephFS, maps RBD images, and blocklists the clients of other hosts.
 //! - [`store`]: a domain's on-disk layout. [`volumes`]: the connected domains, and their volumes as files or devices
 //!   ([`mapper`]).
 //! - [`work`]: the tasks of a job attempt, mostly run by [`qemu_img`]. [`content`]: the guest-visible data of a disk,
@@ -24,6 +25,7 @@
 
 pub mod backup_mounts;
 pub mod backup_worker;
+pub mod ceph;
 pub mod checksum;
 pub mod content;
 mod direct;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use statemachine::storage::{DomainPlace, LunName};
 
+use crate::ceph::CephDomain;
 use crate::error::reject;
 use crate::system::System;
 use crate::{PathContext, Result, iscsi, lun, nfs};
@@ -17,12 +18,12 @@ pub enum Medium {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Read-only inspection. NFS gets a separate read-only mount.
+    /// Read-only inspection. NFS and Ceph get a separate read-only connection.
     Look,
     Use,
 }
 
-/// Mounts below `mounts`, or logs in, unless already connected. `password` is called only for a login.
+/// Mounts below `mounts`, or logs in, unless already connected. `password` is called only for a login or a new Ceph client.
 pub fn connect(
     place: &DomainPlace,
     password: &dyn Fn() -> Result<String>,
@@ -36,6 +37,9 @@ pub fn connect(
         },
         DomainPlace::Nfs { export, version } => {
             nfs::mount(export, version.as_deref(), mounts, access).map(Medium::Directory)
+        }
+        DomainPlace::Cephfs { .. } | DomainPlace::Rbd { .. } => {
+            CephDomain::of(place, mounts, access).ok_or(crate::Error::Interrupted)?.connect(password)
         }
         DomainPlace::Block { luns, iscsi: target } => {
             let system = System::host();
@@ -71,6 +75,6 @@ fn device(path: &Path) -> Result<PathBuf> {
 pub fn disconnect(place: &DomainPlace, mounts: &Path, access: Access) -> Result {
     match place {
         DomainPlace::Nfs { export, version } => nfs::unmount(export, version.as_deref(), mounts, access),
-        _ => Ok(()),
+        _ => CephDomain::of(place, mounts, access).map_or(Ok(()), |ceph| ceph.disconnect()),
     }
 }

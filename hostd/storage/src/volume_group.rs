@@ -22,8 +22,10 @@ use crate::{PathContext, Result, lun, lvm};
 const LVM: Program = Program { name: "lvm", package: distro::Package::Lvm };
 /// Killing LVM leaves its changes incomplete, so the timeout allows for a slow array.
 const LVM_TIMEOUT: Duration = Duration::from_secs(600);
-/// Without `multipath_wwids_file=""`, LVM ignores a path of a registered WWID even if that has no map.
-const CONFIG: &str = r#"devices{hints="none" scan_lvs=0 multipath_wwids_file=""} backup{backup=0 archive=0} local{system_id="quorate"}
+/// Without `multipath_wwids_file=""`, LVM ignores a path of a registered WWID even if that has no map. Without
+/// `types`, it ignores RBD devices.
+const CONFIG: &str = r#"devices{hints="none" scan_lvs=0 multipath_wwids_file="" types=["rbd",16]}
+backup{backup=0 archive=0} local{system_id="quorate"}
 global{system_id_source="lvmlocal" use_lvmlockd=0 activation=0}"#;
 /// The logical volumes for the domain metadata and for all data.
 pub const RECORDS: &str = "qmeta";
@@ -33,8 +35,13 @@ pub(crate) const ID_PREFIX: &str = "Quorate";
 /// Any disk format has a signature within this many bytes of the start.
 const EMPTY_BYTES: usize = 4 << 20;
 
+/// LVM knows only names below /dev, and the symlink of an RBD image is elsewhere.
 fn names(devices: &[PathBuf]) -> Vec<String> {
-    devices.iter().map(|device| device.display().to_string()).collect()
+    let node = |device: &PathBuf| match device.starts_with("/dev") {
+        true => device.clone(),
+        false => std::fs::read_link(device).unwrap_or_else(|_| device.clone()),
+    };
+    devices.iter().map(|device| node(device).display().to_string()).collect()
 }
 
 /// Runs an LVM command that sees only `devices`.

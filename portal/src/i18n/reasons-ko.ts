@@ -875,14 +875,22 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "reservations-being-cleared": "{host} 호스트가 이전 예약을 지우는 중입니다. 다시 시도하거나, 연결할 수 없다면 그 호스트를 펜싱하십시오",
   "reservations-hold-host":
     "예약이 축출된 {host} 호스트의 쓰기를 막고 있습니다. 호스트를 복구하거나, 꺼져 있다면 다음을 실행하십시오: `quorate host fence {host} --confirm-off`",
+  "ceph-client-has-prefix": "Ceph 클라이언트 이름은 `client.` 없이 입력하십시오",
+  "ceph-client-unknown":
+    "호스트가 {domain} 스토리지 도메인에 Ceph 클라이언트를 등록하지 않았습니다; `quorate storage reservations {domain}`",
+  "ceph-monitor-count": "Ceph 도메인에는 모니터가 1~{max}개 필요합니다",
+  "ceph-name-invalid": "Ceph의 이름은 영문자, 숫자, 점, 밑줄, 중간의 하이픈으로 된 1~128자여야 합니다",
+  "ceph-path-invalid": "CephFS 경로에는 다음을 사용할 수 없습니다: `:`, `@`, `=`, `,`, `//`",
+  "ceph-protocols-mixed": "포트 3300은 모든 모니터에 사용하거나 전혀 사용하지 않아야 합니다",
+  "rbd-has-one-image": "RBD 도메인의 이미지는 하나입니다. `rbd resize` 명령으로 늘린 후 다음을 실행하십시오: `quorate storage grow`",
   "reservations-need-attached-domain": "예약에는 연결된 도메인이 필요합니다. 먼저 활성화하십시오",
-  "reservations-need-luns": "예약에는 iSCSI 또는 파이버 채널 LUN의 도메인이 필요합니다",
+  "reservations-need-luns": "예약에는 iSCSI, 파이버 채널 또는 Ceph 도메인이 필요합니다",
   "reservations-off":
     "{domain} 스토리지 도메인은 예약을 사용하지 않습니다. 다음을 실행하십시오: `quorate storage set {domain} --reservations true`",
   "reservations-prevent-detach":
     "LUN이 예약된 채로 남습니다. 먼저 다음을 실행하십시오: `quorate storage set {domain} --reservations false`",
   "storage-release-needs-luns":
-    "`storage` 해제 방식은 쓰기 가능한 디스크가 모두 iSCSI 또는 파이버 채널 도메인에 있어야 합니다. 디스크를 옮기거나 `--release lease` 옵션을 사용하십시오",
+    "`storage` 해제 방식은 쓰기 가능한 디스크가 모두 iSCSI, 파이버 채널 또는 Ceph 도메인에 있어야 합니다. 디스크를 옮기거나 `--release lease` 옵션을 사용하십시오",
   "test-fence-device": "호스트가 켜져 있을 때 실행하십시오: `quorate fence-device test {host}`",
   "too-many-fence-devices": "펜스 장치는 호스트당 최대 {max}개입니다",
   "too-many-hosts": "이 릴리스에서 사이트당 호스트는 최대 {max}개입니다",

@@ -7,7 +7,7 @@ import { changedFields } from "../clusters/clusters.ts";
 import { Checkbox, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
-import { domainPath, type DomainView, iscsiOf } from "./domain-view.ts";
+import { domainPath, type DomainView, iscsiOf, isOnCeph } from "./domain-view.ts";
 import { parsePortals, PortalsField } from "./iscsi.tsx";
 
 type Props = DialogBaseProps & { domain: DomainView };
@@ -65,9 +65,9 @@ export function EditDomainDialog({ domain, ...dialogProps }: Props) {
             syntaxError={isCriticalWrong && texts.criticalSyntax}
           />
           <Checkbox label={texts.required} {...bind("required")} means={texts.requiredHelp} />
-          {iscsiOf(domain)?.user && (
+          {(isOnCeph(domain) || iscsiOf(domain)?.user) && (
             <Field
-              label={catalog.storage.chapPassword}
+              label={isOnCeph(domain) ? texts.cephKey : catalog.storage.chapPassword}
               type="password"
               autoComplete="new-password"
               {...bind("password")}

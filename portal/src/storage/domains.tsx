@@ -9,7 +9,7 @@ import { Meter } from "../components/meter.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
 import type { RowAction } from "./dialogs.tsx";
 import { AddLunsDialog, DeleteDomainDialog, EditDomainDialog, PortalsDialog } from "./domain-dialogs.tsx";
-import { domainPath, type DomainView, iscsiOf } from "./domain-view.ts";
+import { domainPath, type DomainView, iscsiOf, isOnCeph } from "./domain-view.ts";
 import { ReservationsDialog } from "./reservations-dialog.tsx";
 import { write } from "../api.ts";
 import { StatusIcon } from "../components/status.tsx";
@@ -115,8 +115,11 @@ export function domainActions(domain: DomainView, catalog: Catalog): RowAction[]
   const actions: (RowAction | false)[] = [
     { text: catalog.actions.change, dialog: (props) => <EditDomainDialog {...props} domain={domain} /> },
     "block" in place && { text: texts.addLuns, dialog: (props) => <AddLunsDialog {...props} domain={domain} /> },
-    "block" in place && grow,
-    "block" in place && { text: catalog.storage.reservations, dialog: (props) => <ReservationsDialog {...props} domain={domain} /> },
+    ("block" in place || "rbd" in place) && grow,
+    ("block" in place || isOnCeph(domain)) && {
+      text: catalog.storage.reservations,
+      dialog: (props) => <ReservationsDialog {...props} domain={domain} />,
+    },
     iscsiOf(domain) !== null && { text: catalog.storage.setPortals, dialog: (props) => <PortalsDialog {...props} domain={domain} /> },
     status !== "Maintenance" && enter(catalog.actions.host.maintenance, "maintenance", catalog.storage.maintenanceMeans),
     status !== "Active" && enter(catalog.actions.host.activate, "active", texts.activateHelp),

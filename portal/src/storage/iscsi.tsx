@@ -17,10 +17,10 @@ interface FieldProps {
 }
 
 /** The API expects `address:port`, with an IPv6 address in brackets. */
-export function parsePortals(text: string): string[] {
+export function parsePortals(text: string, defaultPort = ISCSI_PORT): string[] {
   return splitList(text).map((portal) => {
     if (/^(\[.*\]|[^:]*):\d+$/.test(portal)) return portal;
-    return portal.includes(":") && !portal.startsWith("[") ? `[${portal}]:${ISCSI_PORT}` : `${portal}:${ISCSI_PORT}`;
+    return portal.includes(":") && !portal.startsWith("[") ? `[${portal}]:${defaultPort}` : `${portal}:${defaultPort}`;
   });
 }
 

@@ -17,8 +17,9 @@ import type { DialogBaseProps } from "./dialogs.tsx";
 import { parsePortals, PortalsField, TargetField } from "./iscsi.tsx";
 import { NfsVersion } from "./nfs-version.tsx";
 
-type Kind = "local" | "shared" | "nfs" | "iscsi" | "block";
+type Kind = "local" | "shared" | "nfs" | "iscsi" | "block" | "cephfs" | "rbd";
 const NAMES_SHOWN = 20;
+const CEPH_MONITOR_PORT = 6789;
 
 const FIELDS = {
   name: ["storage name", "name-taken:Domain"],
@@ -26,7 +27,12 @@ const FIELDS = {
   target: ["iscsi target", "why:iscsi-login-failed"],
   user: ["chap user"],
   luns: ["lun"],
-  path: ["directory", "nfs", "nfs server", "nfs path"],
+  path: ["directory", "nfs", "nfs server", "nfs path", "ceph path"],
+  monitors: ["monitor"],
+  client: ["ceph client"],
+  fileSystem: ["ceph file system"],
+  pool: ["rbd pool"],
+  image: ["rbd image"],
 };
 
 /** Returns the definition of the domain, which is `null` while it is incomplete, and a function that renders its fields. */
@@ -34,7 +40,12 @@ function useDomainForm(isImport: boolean) {
   const catalog = useCatalog();
   const texts = catalog.domains;
   const empty = { name: "", path: "", version: "", luns: "", portals: "", target: "", user: "", password: "" };
-  const [draft, bind] = useDraft<typeof empty & { kind: Kind }>({ ...empty, kind: isImport ? "nfs" : "local" });
+  const emptyCeph = { monitors: "", client: "", cephKey: "", fileSystem: "", pool: "", image: "" };
+  const [draft, bind] = useDraft<typeof empty & typeof emptyCeph & { kind: Kind }>({
+    ...empty,
+    ...emptyCeph,
+    kind: isImport ? "nfs" : "local",
+  });
   const here = useSignal(streamState, (it) => it.host);
   const host = useSignal(site, ({ hosts }) => [...hosts.values()].find((it) => it.name === here)?.id);
   const { kind, password } = draft;
@@ -44,14 +55,22 @@ function useDomainForm(isImport: boolean) {
   const [luns, portals] = [splitList(draft.luns), parsePortals(draft.portals)];
   const isIscsi = kind === "iscsi";
   const isBlock = isIscsi || kind === "block";
+  const isCeph = kind === "cephfs" || kind === "rbd";
+  const ceph = { monitors: parsePortals(draft.monitors, CEPH_MONITOR_PORT), client: draft.client.trim().replace(/^client\./, "") };
+  const [fileSystem, pool, image, cephKey] = [draft.fileSystem.trim(), draft.pool.trim(), draft.image.trim(), draft.cephKey.trim()];
   const place = {
     local: { local: { host, path } },
     shared: { shared: { path } },
     nfs: { nfs: { export: path, version: draft.version || null } },
     block: { block: { luns, iscsi: null } },
     iscsi: { block: { luns, iscsi: { portal: portals.join(","), target, user: user || null } } },
+    cephfs: { cephfs: { ceph, file_system: fileSystem, path: path || "/" } },
+    rbd: { rbd: { ceph, pool, image } },
   }[kind];
-  const isComplete = name && (isBlock ? luns.length > 0 : path) && (!isIscsi || (portals.length > 0 && target && !user === !password));
+  const hasLocation = isCeph
+    ? ceph.monitors.length > 0 && ceph.client && cephKey && (kind === "rbd" ? pool && image : fileSystem)
+    : (isBlock ? luns.length > 0 : path) && (!isIscsi || (portals.length > 0 && target && !user === !password));
+  const isComplete = name && hasLocation;
   const newLunsHelp = isIscsi ? catalog.storage.iscsiLunsMean : catalog.storage.lunsMean;
   const fields = (errorOf: ErrorOf<keyof typeof FIELDS>) => (
     <>
@@ -65,6 +84,8 @@ function useDomainForm(isImport: boolean) {
           ["nfs", "NFS"],
           ["iscsi", "iSCSI"],
           ["block", catalog.storage.block],
+          ["cephfs", "CephFS"],
+          ["rbd", "Ceph RBD"],
         ]}
       />
       {isIscsi && (
@@ -83,7 +104,22 @@ function useDomainForm(isImport: boolean) {
           </div>
         </>
       )}
-      {isBlock ? (
+      {isCeph && (
+        <>
+          <Field label={texts.monitors} {...bind("monitors")} means={texts.monitorsHelp} syntaxError={errorOf("monitors")} isRequired />
+          <div className="side-by-side">
+            <Field label={texts.cephClient} {...bind("client")} syntaxError={errorOf("client")} isRequired />
+            <Field label={texts.cephKey} {...bind("cephKey")} type="password" autoComplete="new-password" isRequired />
+          </div>
+        </>
+      )}
+      {kind === "cephfs" && <Field label={texts.fileSystem} {...bind("fileSystem")} syntaxError={errorOf("fileSystem")} isRequired />}
+      {kind === "rbd" ? (
+        <>
+          <Field label={texts.rbdPool} {...bind("pool")} syntaxError={errorOf("pool")} isRequired />
+          <Field label={texts.rbdImage} {...bind("image")} means={texts.rbdImageHelp} syntaxError={errorOf("image")} isRequired />
+        </>
+      ) : isBlock ? (
         <Field
           label={catalog.storage.luns}
           {...bind("luns")}
@@ -92,12 +128,19 @@ function useDomainForm(isImport: boolean) {
           isRequired
         />
       ) : (
-        <Field label={catalog.storage.path} {...bind("path")} means={texts.pathHelp[kind]} syntaxError={errorOf("path")} isRequired />
+        <Field
+          label={catalog.storage.path}
+          {...bind("path")}
+          means={texts.pathHelp[kind]}
+          syntaxError={errorOf("path")}
+          isRequired={!isCeph}
+        />
       )}
       {kind === "nfs" && <NfsVersion {...bind("version")} />}
     </>
   );
-  return { domain: isComplete ? { name, place, ...(isIscsi && user && { password }) } : null, fields };
+  const secret = isCeph ? { password: cephKey } : isIscsi && user ? { password } : {};
+  return { domain: isComplete ? { name, place, ...secret } : null, fields };
 }
 
 export function CreateDomainDialog(dialogProps: DialogBaseProps) {

@@ -1,4 +1,4 @@
-// Turns the persistent reservations of a block domain on or off, and lists the registration of each host.
+// Turns the reservations of a block or Ceph domain on or off, and lists the registration of each host.
 
 import { useState } from "react";
 import { Checkbox } from "../components/field.tsx";
@@ -7,11 +7,11 @@ import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
-import { domainPath, type DomainView } from "./domain-view.ts";
+import { domainPath, type DomainView, isOnCeph } from "./domain-view.ts";
 
 export function ReservationsDialog({ domain, ...dialogProps }: DialogBaseProps & { domain: DomainView }) {
   const catalog = useCatalog();
-  const texts = catalog.storage;
+  const texts = isOnCeph(domain) ? { ...catalog.storage, ...catalog.domains.blocklisting } : catalog.storage;
   const path = `${domainPath(domain)}/reservations`;
   const current = useItem<Schema<"DomainReservations">>(path).value;
   const [choice, setChoice] = useState<boolean | null>(null);

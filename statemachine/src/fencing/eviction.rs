@@ -14,14 +14,14 @@ use crate::view::is_up;
 /// More than one, so that a host that cannot preempt prevents no failover.
 const EVICTORS_MAX: usize = 3;
 
-/// The domains that the guest writes. `None` unless it writes to block domains and to nothing else.
+/// The domains that the guest writes. `None` unless it writes to LUNs or Ceph and to nothing else.
 pub(crate) fn written_domains(state: &State, vm: &Vm) -> Option<BTreeSet<DomainId>> {
     let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec);
     let written = spec.volumes().filter(|volume| !volume.read_only);
     let disks = written.map(|volume| DiskId::of_path(volume.path).filter(|disk| state.disks.contains(disk)));
     let domains = state.domains_under(disks.collect::<Option<Vec<_>>>()?.into_iter());
-    let is_block = |id: &DomainId| state.domains.get(id).is_some_and(|domain| domain.place.is_block());
-    (!domains.is_empty() && domains.iter().all(is_block)).then_some(domains)
+    let can_evict = |id: &DomainId| state.domains.get(id).is_some_and(|domain| domain.place.supports_eviction());
+    (!domains.is_empty() && domains.iter().all(can_evict)).then_some(domains)
 }
 
 pub(crate) fn is_evicted(state: &State, host: HostId, domain: DomainId) -> bool {
@@ -51,8 +51,12 @@ pub(crate) fn obstacle(state: &State, host: HostId, domain: DomainId) -> Option<
     if !state.domain_reservations.contains(&domain) {
         return Some(reasons::reservations_off(name));
     }
-    matches!(state.registrations.get(&(domain, host)), Some(Registration::Granted(_)))
-        .then(|| reasons::host_is_registering(name))
+    match state.registrations.get(&(domain, host)) {
+        Some(Registration::Granted(_)) => Some(reasons::host_is_registering(name)),
+        Some(Registration::Evicted | Registration::Reported(RegistrationStatus::CephClient { .. })) => None,
+        // A reservation shuts out unknown writers, but a blocklist does not. A stopped VM has no host yet.
+        _ => (state.is_on_ceph(domain) && state.hosts.contains(&host)).then(|| reasons::ceph_client_unknown(name)),
+    }
 }
 
 /// Why the host could not be evicted from the domain if it failed now.
@@ -68,7 +72,7 @@ fn readiness_problem(state: &State, host: HostId, domain: DomainId) -> Option<St
     };
     obstacle(state, host, domain).or_else(|| match is_evicted(state, host, domain) {
         true => None,
-        false if !state.is_reserved(domain) => Some(unreserved()),
+        false if !state.is_reserved(domain) && !state.is_on_ceph(domain) => Some(unreserved()),
         false => evictors(state, host, domain).next().is_none().then(|| reasons::no_evictor(name)),
     })
 }

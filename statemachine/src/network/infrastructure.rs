@@ -100,6 +100,9 @@ fn configured_servers(state: &State) -> Vec<&str> {
                 servers.push(export.split_once(":/").map_or(&**export, |(server, _)| server))
             }
             DomainPlace::Block { iscsi, .. } => servers.extend(iscsi.iter().flat_map(|iscsi| iscsi.portal.split(','))),
+            DomainPlace::Cephfs { ceph, .. } | DomainPlace::Rbd { ceph, .. } => {
+                servers.extend(ceph.monitors.iter().map(String::as_str))
+            }
             DomainPlace::Local { .. } | DomainPlace::Shared { .. } => {}
         }
     }

@@ -27,6 +27,7 @@ macro_rules! reasons {
 }
 
 mod backup;
+mod ceph;
 mod host;
 mod host_device;
 mod lun;
@@ -48,6 +49,7 @@ mod vm;
 mod vm_import;
 
 pub use self::backup::*;
+pub use self::ceph::*;
 pub use self::host::*;
 pub use self::host_device::*;
 pub use self::lun::*;
@@ -93,6 +95,7 @@ enum ParameterKind {
 fn definitions() -> impl Iterator<Item = &'static Definition> {
     [
         backup::TABLE,
+        ceph::TABLE,
         host::TABLE,
         host_device::TABLE,
         lun::TABLE,

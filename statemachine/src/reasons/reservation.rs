@@ -19,12 +19,12 @@ reasons! {
         "its reservation keeps the evicted host {host} from writing; bring that host back, or if it is off run `quorate \
          host fence {host} --confirm-off`";
     RESERVATIONS_NEED_ATTACHED_DOMAIN = "reservations need an attached domain; activate it first";
-    RESERVATIONS_NEED_LUNS = "reservations need a domain on iSCSI or Fibre Channel LUNs";
+    RESERVATIONS_NEED_LUNS = "reservations need a domain on iSCSI, Fibre Channel or Ceph";
     reservations_off(domain: Word) =
         "storage domain {domain} uses no reservations; run `quorate storage set {domain} --reservations true`";
     reservations_prevent_detach(domain: Word) =
         "its LUNs would stay reserved; first run `quorate storage set {domain} --reservations false`";
     STORAGE_RELEASE_NEEDS_LUNS =
-        "release class `storage` needs all writable disks on iSCSI or Fibre Channel domains; move them, or use `--release \
-         lease`";
+        "release class `storage` needs all writable disks on iSCSI, Fibre Channel or Ceph domains; move them, or use \
+         `--release lease`";
 }

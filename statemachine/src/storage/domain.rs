@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::ceph::{CEPH_LEVEL, CephAccess};
 use super::extents::{self, Extents};
 use super::{DomainId, GIB};
 use crate::ids::{DataCenterId, HostId, Seq};
@@ -14,7 +15,7 @@ pub struct Domain {
     pub name: String,
     pub data_center: DataCenterId,
     pub place: DomainPlace,
-    /// The CHAP password of its iSCSI target.
+    /// The CHAP password of its iSCSI target, or the key of its Ceph client.
     #[schema(value_type = Option<String>)]
     pub secret: Option<Sealed>,
     pub phase: DomainPhase,
@@ -40,6 +41,10 @@ pub enum DomainPlace {
     /// Block devices that all hosts see under the same names, once they are logged in: paths, WWIDs, or the LUN
     /// numbers of an iSCSI target.
     Block { luns: Vec<String>, iscsi: Option<Iscsi> },
+    /// A directory of a Ceph file system, which hosts mount.
+    Cephfs { ceph: CephAccess, file_system: String, path: String },
+    /// An RBD image, which hosts map as the only LUN of a block domain.
+    Rbd { ceph: CephAccess, pool: String, image: String },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -161,6 +166,9 @@ impl LunName<'_> {
 impl DomainPlace {
     /// The feature level that a host needs to connect to this place.
     pub(crate) fn feature_level(&self) -> u32 {
+        if self.ceph().is_some() {
+            return CEPH_LEVEL;
+        }
         let DomainPlace::Block { luns, iscsi } = self else { return super::FEATURE_LEVEL };
         let has_wwid = luns.iter().any(|lun| matches!(LunName::parse(lun), LunName::Wwid(_)));
         let has_several_portals = iscsi.as_ref().is_some_and(|iscsi| iscsi.portals().count() > 1);
@@ -168,7 +176,19 @@ impl DomainPlace {
     }
 
     pub fn is_block(&self) -> bool {
-        matches!(self, DomainPlace::Block { .. })
+        matches!(self, DomainPlace::Block { .. } | DomainPlace::Rbd { .. })
+    }
+
+    pub fn ceph(&self) -> Option<&CephAccess> {
+        match self {
+            DomainPlace::Cephfs { ceph, .. } | DomainPlace::Rbd { ceph, .. } => Some(ceph),
+            _ => None,
+        }
+    }
+
+    /// Whether hosts can cut each other off from the domain, with SCSI reservations or Ceph's blocklist.
+    pub fn supports_eviction(&self) -> bool {
+        self.is_block() || self.ceph().is_some()
     }
 
     /// The host of a local domain.

@@ -19,6 +19,7 @@
 //! The rules are in `decide/storage`.
 
 pub mod background_tasks;
+pub(crate) mod ceph;
 pub mod description;
 pub(crate) mod direct_lun;
 pub mod disk;
@@ -36,6 +37,7 @@ mod split;
 pub mod template;
 pub mod usage;
 
+pub use ceph::{CephAccess, is_ceph_client_address};
 pub use description::*;
 pub use direct_lun::{LUN_PREFIX, direct_lun_wwid};
 pub use disk::*;

@@ -1,4 +1,4 @@
-//! SCSI-3 persistent reservations on block domains, through which hosts evict each other (ADR 90).
+//! The registrations through which hosts evict each other: SCSI-3 keys on LUNs (ADR 90), and clients of Ceph (ADR 93).
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -34,6 +34,10 @@ pub enum RegistrationStatus {
     Failed {
         why: String,
     },
+    /// The `address:port/nonce` of the only Ceph client through which the host can write to the domain.
+    CephClient {
+        address: String,
+    },
 }
 
 pub fn is_host_key(key: u64) -> bool {
@@ -61,6 +65,20 @@ impl State {
             Registration::Reported(RegistrationStatus::Registered { luns, is_reserved }) if *luns as usize == all => {
                 Some(*is_reserved)
             }
+            // A blocklist entry needs no preparation.
+            Registration::Reported(RegistrationStatus::CephClient { .. }) => Some(true),
+            _ => None,
+        }
+    }
+
+    pub fn is_on_ceph(&self, domain: DomainId) -> bool {
+        self.domains.get(&domain).is_some_and(|it| it.place.ceph().is_some())
+    }
+
+    /// The address whose blocklist entry evicts the host.
+    pub fn ceph_client(&self, domain: DomainId, host: HostId) -> Option<&str> {
+        match self.registrations.get(&(domain, host))? {
+            Registration::Reported(RegistrationStatus::CephClient { address }) => Some(address),
             _ => None,
         }
     }
@@ -96,6 +114,8 @@ impl State {
         self.domain_reservations.get(&domain)?;
         match self.registrations.get(&(domain, host)) {
             Some(Registration::Evicted) => Some(reasons::host_evicted(&name)),
+            // Ceph accepts the writes of unregistered clients.
+            _ if self.is_on_ceph(domain) => None,
             Some(Registration::Reported(RegistrationStatus::Failed { why })) if self.is_reserved(domain) => {
                 Some(reasons::registration_failed(&name, why))
             }

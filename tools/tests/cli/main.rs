@@ -4,6 +4,7 @@ mod access;
 mod admission;
 mod backup;
 mod bounds;
+mod ceph;
 mod compat;
 mod conventions;
 mod data_centers;

@@ -50,6 +50,7 @@ S3 = "needs an S3 server"
 FUSE = "needs FUSE and KVM; tools/tests/cli/backup/live.rs runs it"
 GUESTFS = "needs libguestfs; tools/tests/cli/backup/files.rs runs it"
 SECOND_SITE = "needs a second site; tools/tests/cli/backup/standby.rs runs it"
+CEPH = "needs a Ceph cluster or GlusterFS"
 SAN = "needs iSCSI or Fibre Channel LUNs"
 IOMMU = "needs an IOMMU and spare devices; the lab scenario `passthrough` runs it"
 LDAP = "needs an LDAP server"
@@ -783,6 +784,13 @@ def recovery(g: Guide) -> None:
     g.expect(g.names("disk"), ["web1-root"])
 
 
+def ceph(g: Guide) -> None:
+    for command in ("create fast", "create files", "set fast", "grow", "set fast", "reservations"):
+        g.parse(f"storage {command}", CEPH)
+    g.parse("vm set db", CEPH)
+    g.parse("storage create gluster", CEPH)
+
+
 def san(g: Guide) -> None:
     for command in ("create san", "create fast", "set-portals", "set fast", "extend", "grow"):
         g.parse(f"storage {command}", SAN)
@@ -1108,7 +1116,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
         *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
         *(cpu_pinning, backup, restore_drills, site_restore, second_site, projects, host_devices),
-        *(immutable_backups, network_topologies),
+        *(immutable_backups, network_topologies, ceph),
     )
 }
 

@@ -8,6 +8,7 @@ use statemachine::command::StorageReport;
 use statemachine::state::Sealed;
 use statemachine::storage::{Domain, DomainId, DomainPlace, Space, VolumeId, disks_of};
 use statemachine::{HostId, Seq, State};
+use storage::ceph::CephDomain;
 use storage::lun::{self, PathCount};
 use storage::medium::{self, Access};
 use storage::store::Store;
@@ -141,7 +142,7 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
     }
 }
 
-/// The CHAP password, with the secret that it was decrypted from. Only the leader can decrypt it, and the outage that
+/// The CHAP password or Ceph key, with the secret that it was decrypted from. Only the leader can decrypt it, and the outage that
 /// ends a session may also have cut this host off from the leader.
 #[derive(Default)]
 pub(super) struct PasswordCache(RefCell<Option<(Option<Sealed>, String)>>);
@@ -171,7 +172,16 @@ fn probe(
     if let DomainPlace::Block { iscsi: Some(target), .. } = &domain.place {
         lun_logins::end_stale_sessions(storage, state, target, Some((id, password)));
     }
-    let medium = medium::connect(&domain.place, &|| password.get(storage, id, domain), &storage.mounts(), Access::Use)?;
+    let ceph = CephDomain::of(&domain.place, &storage.mounts(), Access::Use);
+    // `state` may be older than the setting, and a client that is created without a grant could not be evicted.
+    let secret = || match ceph.is_some() && storage.log.fold().state.domain_reservations.contains(&id) {
+        true => Err(Error::Refused(format!(
+            "this host has not registered a Ceph client yet; see `quorate storage reservations {}`",
+            domain.name
+        ))),
+        false => password.get(storage, id, domain),
+    };
+    let medium = medium::connect(&domain.place, &secret, &storage.mounts(), Access::Use)?;
     let store = Store { id, medium, layout: domain.layout.clone() };
     paths.run(&store)?;
     let found = store
@@ -183,6 +193,9 @@ fn probe(
             let volumes = storage.volumes.retarget(state, id)?;
             if volumes > 0 {
                 tracing::info!(domain = domain.name, volumes, devices = ?store.medium, "moved volumes to new LUN devices");
+            }
+            if let Some(Err(why)) = ceph.as_ref().map(CephDomain::remove_abandoned_clients) {
+                tracing::warn!(domain = domain.name, "cannot unmap the device of a blocklisted Ceph client: {why}");
             }
             // Check this after admitting the store, so that running guests keep their volumes even if this host cannot
             // see a LUN's new size.

@@ -1,5 +1,7 @@
-//! Keeps this host registered on a block domain that uses reservations, and evicts unreachable hosts from it
+//! Keeps this host registered on a block or Ceph domain that uses reservations, and evicts unreachable hosts from it
 //! (docs/design/permits.md, *Eviction from storage*).
+
+mod ceph;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,6 +12,8 @@ use statemachine::fencing::eviction;
 use statemachine::storage::DomainId;
 use statemachine::storage::reservation::{Registration, RegistrationStatus};
 use statemachine::{HostId, Seq, State};
+use storage::ceph::CephDomain;
+use storage::medium::Access;
 use storage::reservation::DomainLuns;
 use storage::store::Store;
 use storage::{Error, Result};
@@ -26,11 +30,12 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long each evictor waits for the one before it, which may still be aborting the victim's commands.
 const EVICTOR_DELAY: Duration = Duration::from_secs(5);
 
-/// The metadata owner also watches a domain without reservations, to clear one that is left.
+/// The metadata owner also watches a domain without reservations, to clear one that is left. On Ceph every host
+/// does, to replace a blocklisted client.
 pub(super) fn concerns(state: &State, id: DomainId, host: HostId) -> bool {
     let is_connected =
-        state.domains.get(&id).is_some_and(|it| it.place.is_block() && monitor::concerns(state, it, host));
-    is_connected && (state.domain_reservations.contains(&id) || state.keeper(id) == Some(host))
+        state.domains.get(&id).is_some_and(|it| it.place.supports_eviction() && monitor::concerns(state, it, host));
+    is_connected && (state.domain_reservations.contains(&id) || state.keeper(id) == Some(host) || state.is_on_ceph(id))
         || matches!(state.registrations.get(&(id, host)), Some(Registration::Granted(_)))
 }
 
@@ -65,11 +70,18 @@ struct DomainWatch<'a> {
     backoff: GrantBackoff,
     /// When this host next tries to evict each victim of an outage.
     evictions: BTreeMap<(HostId, Seq), Instant>,
+    ceph: ceph::CephWatch,
 }
 
 pub(super) fn watch(storage: &Storage, id: DomainId) {
-    let mut watch =
-        DomainWatch { storage, id, checked: None, backoff: GrantBackoff::default(), evictions: BTreeMap::new() };
+    let mut watch = DomainWatch {
+        storage,
+        id,
+        checked: None,
+        backoff: GrantBackoff::default(),
+        evictions: BTreeMap::new(),
+        ceph: Default::default(),
+    };
     let (mut seen, mut listed) = (None, Instant::now());
     while storage.log.pause(TICK) {
         let fold = storage.log.fold();
@@ -110,6 +122,10 @@ impl DomainWatch<'_> {
             let _ = self.report(ReservationReport::Status { grant: Some(grant), status: None });
             return;
         }
+        let Some(domain) = state.domains.get(&id) else { return };
+        if let Some(ceph) = CephDomain::of(&domain.place, &self.storage.mounts(), Access::Use) {
+            return self.check_ceph_if_due(state, domain, &ceph);
+        }
         let Ok((store, luns)) = self.connect(state) else { return };
         let (since, is_reserved) = (state.domain_reservations.get(&id).copied(), state.is_reserved(id));
         let may_reserve = since.is_some() && !is_reserved && state.unregistered_host(id).is_none();
@@ -126,13 +142,19 @@ impl DomainWatch<'_> {
             None => self.clear(state, &store, &luns),
         };
         let is_transient = matches!(result, Err(Error::Interrupted));
-        let lockout =
-            result.err().filter(|_| inputs.registration == Some(Registration::Evicted)).map(|error| match error {
-                Error::Interrupted => "it waits until its earlier guests and their writes have ended".to_owned(),
-                error => error.to_string(),
-            });
-        locked(&self.storage.health).get_mut(&id).into_iter().for_each(|health| health.lockout.clone_from(&lockout));
+        self.set_lockout(result.err().filter(|_| inputs.registration == Some(Registration::Evicted)));
         self.checked = Some((inputs, Instant::now() + if is_transient { RETRY_DELAY } else { CHECK_INTERVAL }));
+    }
+
+    fn set_lockout(&self, error: Option<Error>) {
+        let lockout = error.map(|error| match error {
+            Error::Interrupted => "it waits until its earlier guests and their writes have ended".to_owned(),
+            error => error.to_string(),
+        });
+        locked(&self.storage.health)
+            .get_mut(&self.id)
+            .into_iter()
+            .for_each(|health| health.lockout.clone_from(&lockout));
     }
 
     /// Runs `change` between a new grant and its report. Until that report, no eviction of this host counts, so it may
@@ -140,15 +162,17 @@ impl DomainWatch<'_> {
     fn with_grant(
         &mut self,
         state: &State,
-        store: &Store,
+        store: Option<&Store>,
         writers: HostWriters,
         change: impl FnOnce() -> Option<RegistrationStatus>,
     ) -> Result {
         if self.backoff.next.is_some_and(|next| Instant::now() < next) {
             return Ok(());
         }
-        // Another site may have imported the domain since the last probe.
-        store.probe(state.site.as_ref().map(|site| site.id).unwrap_or_default())?;
+        // Another site may have imported the domain since the last probe. A new Ceph client changes nothing on it.
+        if let Some(store) = store {
+            store.probe(state.site.as_ref().map(|site| site.id).unwrap_or_default())?;
+        }
         let since = state.domain_reservations.get(&self.id).copied();
         let grant = self.report(ReservationReport::RequestGrant { since, writers })?;
         self.backoff.record_grant();
@@ -176,7 +200,7 @@ impl DomainWatch<'_> {
             // After a failure too, because the keys on the LUNs may be those of sessions that have ended.
             Ok(found) if !found.is_registered || !state.is_registered(self.id, self.storage.log.host()) => {
                 let writers = HostWriters { has_pending_write: found.has_rejected_write, ..guests };
-                return self.with_grant(state, store, writers, || Some(status(luns.register_and_verify(key))));
+                return self.with_grant(state, Some(store), writers, || Some(status(luns.register_and_verify(key))));
             }
             Ok(found) if !found.is_reserved && state.unregistered_host(self.id).is_none() => {
                 luns.reserve(key).map(|()| true)
@@ -199,7 +223,7 @@ impl DomainWatch<'_> {
             return Ok(());
         }
         let id = self.id;
-        self.with_grant(state, store, HostWriters::default(), || {
+        self.with_grant(state, Some(store), HostWriters::default(), || {
             if let Err(why) = luns.clear() {
                 tracing::warn!(domain = %id, "an unused reservation remains, and can reject writes: {why}");
             }
@@ -228,13 +252,21 @@ impl DomainWatch<'_> {
     }
 
     fn evict(&self, state: &State, host: HostId, lost_at: Seq) -> Result {
-        let ((store, luns), key) = (self.connect(state)?, |host: HostId| state.reservation_key(self.id, host));
         let since = *state.domain_reservations.get(&self.id).ok_or(Error::Interrupted)?;
+        let domain = state.domains.get(&self.id).ok_or(Error::Interrupted)?;
+        match CephDomain::of(&domain.place, &self.storage.mounts(), Access::Use) {
+            Some(ceph) => self.blocklist(state, domain, &ceph, host)?,
+            None => self.preempt(state, host)?,
+        }
+        let luns = domain.layout.luns.len() as u32;
+        self.report(ReservationReport::Preempted { host, lost_at, since, luns }).map(drop)
+    }
+
+    fn preempt(&self, state: &State, host: HostId) -> Result {
+        let ((_, luns), key) = (self.connect(state)?, |host: HostId| state.reservation_key(self.id, host));
         let kept: BTreeSet<u64> =
             state.hosts.iter().filter(|(id, _)| **id != host).filter_map(|(id, _)| key(*id)).collect();
-        luns.evict(key(self.storage.log.host()).ok_or(Error::Interrupted)?, &kept)?;
-        let luns = store.layout.luns.len() as u32;
-        self.report(ReservationReport::Preempted { host, lost_at, since, luns }).map(drop)
+        luns.evict(key(self.storage.log.host()).ok_or(Error::Interrupted)?, &kept)
     }
 
     fn set_eviction_error(&self, error: Option<(String, String)>) {

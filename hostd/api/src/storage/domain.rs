@@ -17,7 +17,7 @@ use crate::SecretText;
 pub struct DomainAdd {
     pub name: String,
     pub place: DomainPlace,
-    /// For CHAP.
+    /// The CHAP password, or the key of the Ceph client.
     #[serde(default)]
     #[schema(value_type = Option<String>)]
     pub password: Option<SecretText>,
@@ -122,7 +122,7 @@ pub struct IscsiTargets {
 pub struct DomainView {
     pub id: DomainId,
     pub name: String,
-    /// `local`, `shared`, `nfs`, `block` or `iscsi`.
+    /// `local`, `shared`, `nfs`, `block`, `iscsi`, `cephfs` or `rbd`.
     pub kind: String,
     /// A short description of the location.
     pub location: String,
@@ -172,6 +172,8 @@ impl DomainView {
             DomainPlace::Local { host, path } => ("local", format!("{}:{path}", host_name(state, *host))),
             DomainPlace::Shared { path } => ("shared", path.clone()),
             DomainPlace::Nfs { export, .. } => ("nfs", export.clone()),
+            DomainPlace::Cephfs { file_system, path, .. } => ("cephfs", format!("{file_system}:{path}")),
+            DomainPlace::Rbd { pool, image, .. } => ("rbd", format!("{pool}/{image}")),
             DomainPlace::Block { luns, iscsi: None } => ("block", luns.join(" ")),
             DomainPlace::Block { luns, iscsi: Some(iscsi) } => {
                 ("iscsi", format!("{} LUN {}", iscsi.target, luns.join(" ")))

@@ -209,7 +209,7 @@ pub async fn fetch(cluster: &dyn Cluster, host: HostId, order: Seq) -> Result<Ve
     Err(format!("the fence agent was not run, because no voter authorized it: {why}"))
 }
 
-/// The CHAP password of a storage domain, from the leader.
+/// The CHAP password or Ceph key of a storage domain, from the leader.
 pub async fn of_domain(cluster: &dyn Cluster, domain: DomainId) -> Result<String, String> {
     chap_password(cluster, SecretsRequest::Domain(domain)).await
 }
@@ -221,7 +221,7 @@ pub async fn of_lun(cluster: &dyn Cluster, lun: DiskId) -> Result<String, String
 
 async fn chap_password(cluster: &dyn Cluster, request: SecretsRequest) -> Result<String, String> {
     let leader = lease::leader(*cluster.leadership().borrow(), cluster.host())
-        .ok_or("cannot fetch the CHAP password: no leader is known")?;
+        .ok_or("cannot fetch the CHAP password or Ceph key: no leader is known")?;
     let body = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
     let response = cluster.peer_call(leader, kind::SECRETS, Bytes::from(body), REQUEST_TIMEOUT).await;
     serde_json::from_slice(&response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
@@ -313,7 +313,7 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
                 member,
                 DOMAIN,
                 &id.to_string(),
-                &sealed.ok_or("the storage domain has no CHAP password")?,
+                &sealed.ok_or("the storage domain has no CHAP password or Ceph key")?,
             )?)
         }
         SecretsRequest::Lun(id) => {

@@ -70,6 +70,14 @@ pub(super) fn storage(place: &DomainPlace) -> Value {
             let version = super::name_in(NFS_VERSIONS, version.as_deref());
             json!({"type": "nfs", "address": address, "path": format!("/{path}"), "nfs_version": version})
         }
+        DomainPlace::Cephfs { ceph, file_system, path } => json!({
+            "type": "posixfs", "vfs_type": "ceph", "path": format!("{}:{path}", ceph.monitors.join(",")),
+            "mount_options": format!("name={},mds_namespace={file_system}", ceph.client),
+        }),
+        // oVirt's own type for RBD, `managed_block_storage`, has no volume group and no thin disks.
+        DomainPlace::Rbd { pool, image, .. } => json!({
+            "type": "fcp", "volume_group": {"logical_units": {"logical_unit": [{"id": format!("rbd:{pool}/{image}")}]}},
+        }),
         DomainPlace::Block { luns, iscsi } => {
             let portal = iscsi.as_ref().and_then(|it| it.portal.split(',').next()?.parse::<SocketAddr>().ok());
             let units: Vec<_> = luns.iter().map(|lun| json!({"id": lun})).collect();

@@ -15,7 +15,7 @@ use hostd_api::vm::VmPatch;
 use serde_json::{Value, json};
 use statemachine::network::{FilterRule, Rule};
 
-use self::Addition::{ExtendedRules, Fields, Inside, Values};
+use self::Addition::{ExtendedRules, Fields, Inside, Values, Variants};
 use super::Api;
 use super::client_release::{self, Release, V0_2, V0_3, V0_4};
 use super::failure::Failure;
@@ -28,6 +28,8 @@ enum Addition {
     Fields(Release, &'static [&'static str]),
     /// Enum values, and the value that older clients get instead.
     Values(Release, &'static [&'static str], &'static str),
+    /// Enum variants with fields, and a function from those fields to the variant that older clients get instead.
+    Variants(Release, &'static [&'static str], fn(&Value) -> Value),
     /// The `extended_rules` of a security group. Older clients get a placeholder for each in `rules`, so that they do
     /// not show the group without them. Its peer is a group that cannot exist, so it cannot be written back.
     ExtendedRules(Release),
@@ -46,6 +48,8 @@ const ROUTES: &[(&str, Addition)] = &[
     ("/v1/role-assignments", Inside("items.*.scope", &[Values(V0_4, &["project"], "cluster")])),
     ("/v1/security-groups", Inside("items.*", &[ExtendedRules(V0_4)])),
     ("/v1/security-groups/{group}", Inside("item", &[ExtendedRules(V0_4)])),
+    ("/v1/storage", Inside("items.*.place", PLACE)),
+    ("/v1/storage/{domain}", Inside("item.place", PLACE)),
     ("/v1/templates/{template}/devices", Inside("item.disks.*", DISK)),
     ("/v1/tokens", Inside("items.*", TOKEN)),
     ("/v1/vms", Inside("items.*", VM)),
@@ -98,6 +102,12 @@ const NIC: &[Addition] = &[
     Fields(V0_3, &["security_groups", "rate_in_kbps", "rate_out_kbps", "mirror"]),
 ];
 
+/// `kind` and `location` still describe the domain.
+const PLACE: &[Addition] = &[
+    Variants(V0_4, &["cephfs"], |it| json!({"shared": {"path": it["path"]}})),
+    Variants(V0_4, &["rbd"], |it| json!({"block": {"luns": [it["image"]], "iscsi": null}})),
+];
+
 const HOST_STATUS: &[Addition] = &[Values(V0_2, &["NonOperational"], "NonResponsive")];
 
 const JOB_KIND: &[Addition] = &[
@@ -130,7 +140,7 @@ const FILTER: &[Addition] = &[
 impl Addition {
     fn is_unknown_to(&self, client: Release) -> bool {
         match self {
-            Fields(since, _) | Values(since, ..) | ExtendedRules(since) => client < *since,
+            Fields(since, _) | Values(since, ..) | Variants(since, ..) | ExtendedRules(since) => client < *since,
             Inside(_, additions) => additions.iter().any(|addition| addition.is_unknown_to(client)),
         }
     }
@@ -142,6 +152,11 @@ impl Addition {
             }
             (Values(since, names, older), Value::String(name)) if client < *since && names.contains(&name.as_str()) => {
                 *name = (*older).to_owned();
+            }
+            (Variants(since, names, convert), value) if client < *since => {
+                if let Some(older) = names.iter().find_map(|name| value.get(*name)).map(convert) {
+                    *value = older;
+                }
             }
             (ExtendedRules(since), Value::Object(fields)) if client < *since => {
                 let extended = fields.remove("extended_rules").and_then(|it| serde_json::from_value(it).ok());

@@ -189,12 +189,18 @@ fn mishandled(client: Release, place: &str, accepted: &[&str], current: Names) -
     let [route, path, kind] = place.split('\t').collect::<Vec<_>>()[..] else { panic!("invalid line: {place}") };
     let wrap = |inner: Value, step: &str| if step == "*" { json!([inner]) } else { json!({ step: inner }) };
     let response = |leaf: Value| path.rsplit('.').fold(leaf, wrap);
+    let has_older_variant = |name: &str| {
+        let Some((_, added)) = additions_of(route) else { return false };
+        let received = converted(response(json!({ name: {} })), added, client);
+        let leaf = received.pointer(&format!("/{}", path.replace('*', "0").replace('.', "/")));
+        leaf.and_then(Value::as_object).is_some_and(|it| it.keys().all(|variant| accepted.contains(&variant.as_str())))
+    };
     let is_handled = |name: &str| {
         let sent = response(if kind == "values" { json!(name) } else { json!({ name: null }) });
         let received = additions_of(route).map_or(sent.clone(), |(_, added)| converted(sent.clone(), added, client));
         match kind {
             _ if accepted.contains(&name) => received == sent,
-            "values" => accepted.iter().any(|value| received == response(json!(value))),
+            "values" => accepted.iter().any(|value| received == response(json!(value))) || has_older_variant(name),
             _ => received == response(json!({})),
         }
     };

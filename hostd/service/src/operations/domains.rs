@@ -108,9 +108,12 @@ pub(super) fn adding(domain: DomainId, body: &DomainAdd, secret: Option<Sealed>,
 /// The commands that record the layout and contents of a newly added domain.
 fn content_commands(domain: DomainId, place: &DomainPlace, description: &Description) -> Vec<StorageCommand> {
     let mut commands = Vec::new();
-    if let DomainPlace::Block { luns, .. } = place {
-        commands.push(StorageCommand::DomainLayOut { domain, luns: luns.clone(), layout: description.layout.clone() });
-    }
+    let luns = match place {
+        DomainPlace::Block { luns, .. } => Some(luns.clone()),
+        DomainPlace::Rbd { image, .. } => Some(vec![image.clone()]),
+        _ => None,
+    };
+    commands.extend(luns.map(|luns| StorageCommand::DomainLayOut { domain, luns, layout: description.layout.clone() }));
     let mut rest = description.items.iter().cloned();
     loop {
         let (mut items, mut bytes) = (Vec::new(), 0);
@@ -166,7 +169,17 @@ async fn establish(
     tokio::spawn(all).await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?
 }
 
+fn check_ceph_key(place: &DomainPlace, key: Option<&SecretText>) -> Result<(), Problem> {
+    let checked = match (place.ceph(), key) {
+        (None, _) => Ok(()),
+        (Some(_), None) => Err("a Ceph domain needs the key of its client as `password`".to_owned()),
+        (Some(_), Some(key)) => storage::ceph::check_key(key.expose()).map_err(|why| why.to_string()),
+    };
+    checked.map_err(|why| Problem::new(Code::BadRequest, why))
+}
+
 pub async fn add(writer: Writer, body: DomainAdd) -> Result<WriteResponse, Problem> {
+    check_ceph_key(&body.place, body.password.as_ref())?;
     let (domain, name) = (DomainId(uuid::Uuid::new_v4()), body.name.clone());
     if writer.dry_run {
         return writer.write(adding(domain, &body, None, 1).into()).await;
@@ -189,6 +202,7 @@ pub async fn import(
     }
     let state = writer.host.member.read_linearizable().await?.state.clone();
     // Validate the request before its values reach a command line.
+    check_ceph_key(&body.place, body.password.as_ref())?;
     simulate(&writer, state.clone(), vec![adding(DomainId::default(), &body, None, 1)]).await?;
     let inspected = inspect(&writer, &mut body, state.clone(), force).await;
     writer.disconnect(&body.place, Access::Look).await;
@@ -202,6 +216,7 @@ pub async fn import(
         DomainFound { of_ovirt, attached_elsewhere, notes: found.notes, ..DomainFound::of(domain, &found.description) };
     import_notes::complete(&mut response, &state, &imported, &found.description);
     let volumes = Arc::clone(&writer.host.storage.volumes);
+    let has_scsi_luns = matches!(body.place, DomainPlace::Block { .. });
     let take_over = move |medium| {
         let DiscoveredDomain { store, mut description, ovirt, .. } = storage::import::discover(&medium, &state)?;
         if (store.id, &description) != (domain, &found.description) {
@@ -210,7 +225,9 @@ pub async fn import(
             ));
         }
         // The reservation of a site that has not detached the domain would reject this site's writes.
-        DomainLuns::of(&medium)?.clear()?;
+        if has_scsi_luns {
+            DomainLuns::of(&medium)?.clear()?;
+        }
         let store = ovirt.map_or(Ok(store), |ovirt| ovirt.take_over(site, &mut description, &volumes))?;
         Ok((store, description))
     };
@@ -297,13 +314,16 @@ pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<W
     if patch.phase == Some(DomainPhase::Active) {
         check_activation(writer, domain, name).await?;
     }
-    let has_no_chap_user = writer.host.member.fold().state.domains.get(&domain).is_some_and(
-        |domain| !matches!(&domain.place, DomainPlace::Block { iscsi: Some(iscsi), .. } if iscsi.user.is_some()),
-    );
-    if patch.password.is_some() && has_no_chap_user {
-        let why =
-            format!("cannot set a password for storage domain {name}: it is not an iSCSI domain with a CHAP user");
-        return Err(Problem::new(Code::BadRequest, why));
+    let place = writer.host.member.fold().state.domains.get(&domain).map(|known| known.place.clone());
+    if let Some(place) = place.filter(|_| patch.password.is_some()) {
+        let has_chap_user = matches!(&place, DomainPlace::Block { iscsi: Some(iscsi), .. } if iscsi.user.is_some());
+        if !has_chap_user && place.ceph().is_none() {
+            let why = format!(
+                "cannot set a password for storage domain {name}: it is not an iSCSI domain with a CHAP user, nor on Ceph"
+            );
+            return Err(Problem::new(Code::BadRequest, why));
+        }
+        check_ceph_key(&place, patch.password.as_ref())?;
     }
     let DomainPatch { name, phase, required, warning_percent, critical_bytes, password } = patch;
     let secret = writer.encrypt_password(domain, password.as_ref()).await?;
@@ -316,6 +336,9 @@ pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<Wri
     writer.host.storage.connected([domain].into()).await;
     let store = writer.host.storage.volumes.store(domain).map_err(problem)?;
     let known = fold.state.domains.get(&domain).map(|known| (known.place.clone(), known.layout.clone()));
+    if matches!(known, Some((DomainPlace::Rbd { .. }, _))) {
+        return Err(Problem::new(Code::BadRequest, reasons::RBD_HAS_ONE_IMAGE).with_reason_code());
+    }
     let Some((DomainPlace::Block { luns, iscsi }, before)) = known else {
         return Err(Problem::new(
             Code::BadRequest,

@@ -7,7 +7,7 @@
 
 use super::draft::{Draft, new_name, state_error};
 use super::job::{self, JobRequest};
-use super::{RuleResult, registered_lun};
+use super::{RuleResult, ceph, registered_lun};
 use crate::command::DomainChange;
 use crate::decide::project::placement;
 use crate::decide::validate;
@@ -79,6 +79,8 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
         }
         DomainPlace::Local { path, .. } | DomainPlace::Shared { path } => validate::path("directory", path)?,
         DomainPlace::Nfs { export, version } => check_nfs(export, version.as_deref())?,
+        DomainPlace::Cephfs { ceph, file_system, path } => ceph::check_cephfs(ceph, file_system, path)?,
+        DomainPlace::Rbd { ceph, pool, image } => ceph::check_rbd(ceph, pool, image)?,
         DomainPlace::Block { luns, iscsi } => {
             if !(1..=LUNS_MAX).contains(&luns.len()) {
                 return Err(validate::invalid("lun", reasons::lun_count_out_of_range(&LUNS_MAX)));
@@ -106,7 +108,8 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
             }
         }
     }
-    match draft.state.domains.iter().find(|(other, domain)| **other != id && domain.place == *place) {
+    let is_same = |other: &DomainPlace| other == place || ceph::is_same_location(other, place);
+    match draft.state.domains.iter().find(|(other, domain)| **other != id && is_same(&domain.place)) {
         Some((_, other)) => Err(state_error(EntityKind::Domain, &other.name, reasons::LOCATION_IN_USE)),
         None => Ok(()),
     }
@@ -177,10 +180,14 @@ pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> 
 /// Adds LUNs to the layout. Existing LUNs cannot be removed or changed.
 pub(super) fn lay_out(draft: &mut Draft<'_>, domain: DomainId, names: &[String], layout: &BlockLayout) -> RuleResult {
     let mut definition = draft.domain(domain)?;
-    let DomainPlace::Block { luns, .. } = &mut definition.place else {
-        return Err(state_error(EntityKind::Domain, &definition.name, reasons::FILE_DOMAIN_NOT_EXTENDABLE));
-    };
-    *luns = names.to_vec();
+    match &mut definition.place {
+        DomainPlace::Block { luns, .. } => *luns = names.to_vec(),
+        DomainPlace::Rbd { .. } if names.len() == 1 => {}
+        DomainPlace::Rbd { .. } => {
+            return Err(state_error(EntityKind::Domain, &definition.name, reasons::RBD_HAS_ONE_IMAGE));
+        }
+        _ => return Err(state_error(EntityKind::Domain, &definition.name, reasons::FILE_DOMAIN_NOT_EXTENDABLE)),
+    }
     check_location(draft, domain, &definition.place)?;
     let only_adds =
         layout.luns.starts_with(&definition.layout.luns) && layout.reserved.starts_with(&definition.layout.reserved);

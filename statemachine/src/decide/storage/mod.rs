@@ -8,6 +8,7 @@
 pub(super) mod attach;
 mod attempt;
 pub(super) mod backup;
+mod ceph;
 pub(super) mod direct_lun;
 mod disk;
 mod disk_id;
@@ -49,7 +50,7 @@ pub(super) fn dispatch(context: &Context<'_>, command: &StorageCommand) -> RuleR
 command_table! {
     fn run_rule(draft: &mut Draft<'_>, &StorageCommand) -> RuleResult;
 
-    DomainAdd { domain, name, place, secret, generation }: level 11, role Admin
+    DomainAdd { domain, name, place, secret, generation }: level 11 max(place.feature_level()), role Admin
         => domain::add(draft, *domain, name, place, secret.clone(), *generation);
     DomainLayOut { domain, luns, layout }: level 11, role Admin => domain::lay_out(draft, *domain, luns, layout);
     DomainStock { domain, items }:

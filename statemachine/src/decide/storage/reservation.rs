@@ -16,6 +16,7 @@ use crate::ids::{DomainId, Epoch, HostId, Seq, VmId};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{ExitReason, ReleaseClass, State};
+use crate::storage::is_ceph_client_address;
 use crate::storage::reservation::{Registration, RegistrationStatus};
 
 pub(super) fn set(draft: &mut Draft<'_>, domain: DomainId, is_enabled: bool) -> RuleResult {
@@ -24,7 +25,7 @@ pub(super) fn set(draft: &mut Draft<'_>, domain: DomainId, is_enabled: bool) -> 
         return Ok(());
     }
     let why = match is_enabled {
-        true if !known.place.is_block() => Some(reasons::RESERVATIONS_NEED_LUNS.to_owned()),
+        true if !known.place.supports_eviction() => Some(reasons::RESERVATIONS_NEED_LUNS.to_owned()),
         true if !known.is_attached() => Some(reasons::RESERVATIONS_NEED_ATTACHED_DOMAIN.to_owned()),
         // That host may still clear the LUNs, which would also undo a later eviction.
         true => running_host(state, domain, |it| matches!(it, Registration::Granted(_)))
@@ -93,8 +94,17 @@ fn record_status(
     grant: Option<Seq>,
     status: &Option<RegistrationStatus>,
 ) -> RuleResult {
-    if let Some(RegistrationStatus::Failed { why }) = status {
-        validate::text("error message", why, validate::DETAIL_MAX)?;
+    let is_on_ceph = draft.state.is_on_ceph(domain);
+    match status {
+        Some(RegistrationStatus::Failed { why }) => validate::text("error message", why, validate::DETAIL_MAX)?,
+        // Without a grant, the address could change between its blocklist entry and the report of that.
+        Some(RegistrationStatus::CephClient { address })
+            if !is_on_ceph || grant.is_none() || !is_ceph_client_address(address) =>
+        {
+            return Err(Rejection::StaleReport);
+        }
+        Some(RegistrationStatus::Registered { .. }) if is_on_ceph => return Err(Rejection::StaleReport),
+        _ => {}
     }
     let name = draft.domain(domain)?.name;
     let status = status.clone().filter(|_| draft.state.domain_reservations.contains(&domain));

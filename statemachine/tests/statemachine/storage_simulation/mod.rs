@@ -4,6 +4,7 @@
 //! work without checking the log. After each step, every disk and snapshot must have the contents that [`oracle`]
 //! expects. `QUORATE_SEEDS` sets the number of runs.
 
+mod ceph;
 mod luns;
 mod medium;
 mod migration;

@@ -196,7 +196,7 @@ pub enum Command {
     /// Manage the ranges of MAC addresses for new NICs
     #[command(subcommand)]
     MacPool(MacPoolCommand),
-    /// Manage storage domains: directories, NFS, LUNs, iSCSI
+    /// Manage storage domains: directories, NFS, LUNs, iSCSI, Ceph
     #[command(subcommand)]
     Storage(StorageCommand),
     /// Manage disks and ISO images

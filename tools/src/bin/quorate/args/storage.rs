@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Subcommand};
 
 const ISCSI_PORT: u16 = 3260;
+const CEPH_MONITOR_PORT: u16 = 6789;
 
 /// Parses `20GiB`, `1.5T` or `512 M`. All units are powers of 1024, including `GB`, as in oVirt and QEMU.
 pub fn parse_size(text: &str) -> Result<u64, String> {
@@ -21,10 +22,23 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     (0.0..1e19).contains(&bytes).then_some(bytes.ceil() as u64).ok_or_else(wrong)
 }
 
+fn parse_server(kind: &str, text: &str, default_port: u16) -> Result<SocketAddr, String> {
+    let bare = text.parse::<IpAddr>().ok().map(|address| SocketAddr::new(address, default_port));
+    let named = || text.to_socket_addrs().or_else(|_| (text, default_port).to_socket_addrs()).ok()?.next();
+    bare.or_else(named).ok_or_else(|| format!("invalid {kind} {text:?}; write ADDRESS or ADDRESS:PORT"))
+}
+
 pub(super) fn parse_portal(text: &str) -> Result<SocketAddr, String> {
-    let bare = text.parse::<IpAddr>().ok().map(|address| SocketAddr::new(address, ISCSI_PORT));
-    let named = || text.to_socket_addrs().or_else(|_| (text, ISCSI_PORT).to_socket_addrs()).ok()?.next();
-    bare.or_else(named).ok_or_else(|| format!("invalid portal {text:?}; write ADDRESS or ADDRESS:PORT"))
+    parse_server("portal", text, ISCSI_PORT)
+}
+
+fn parse_monitor(text: &str) -> Result<SocketAddr, String> {
+    parse_server("monitor", text, CEPH_MONITOR_PORT)
+}
+
+fn parse_image(text: &str) -> Result<(String, String), String> {
+    let (pool, image) = text.split_once('/').ok_or_else(|| format!("invalid RBD image {text:?}; write POOL/IMAGE"))?;
+    Ok((pool.to_owned(), image.to_owned()))
 }
 
 /// Options of commands that queue a job.
@@ -43,12 +57,15 @@ fn domain_usage(verb: &str) -> String {
         "--nfs <SERVER:/PATH>",
         "--lun <DEVICE>",
         "--iscsi <ADDRESS> --target <IQN> --lun <NUMBER>",
+        "--cephfs <FS:/PATH> --monitor <ADDRESS> ...",
+        "--rbd <POOL/IMAGE> --monitor <ADDRESS> ...",
     ];
     places.map(|place| format!("quorate storage {verb} [OPTIONS] <NAME> {place}")).join("\n       ")
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("place").required(true).args(["path", "shared", "nfs", "lun"])))]
+#[command(group(ArgGroup::new("place").required(true).args(["path", "shared", "nfs", "lun", "cephfs", "rbd"])))]
+#[command(group(ArgGroup::new("ceph").args(["cephfs", "rbd"])))]
 pub struct DomainArgs {
     /// Name of the storage domain
     pub name: String,
@@ -79,6 +96,22 @@ pub struct DomainArgs {
     /// A file with the CHAP password, or - for standard input
     #[arg(long, value_name = "FILE", requires = "user")]
     pub password_file: Option<PathBuf>,
+    /// Ceph file system that all hosts mount, with an existing directory [default path: /]
+    #[arg(long, value_name = "FS:/PATH", requires_all = ["monitor", "client", "key_file"], conflicts_with = "iscsi")]
+    pub cephfs: Option<String>,
+    /// RBD image without the feature exclusive-lock, which all hosts map as a LUN
+    #[arg(long, value_name = "POOL/IMAGE", value_parser = parse_image)]
+    #[arg(requires_all = ["monitor", "client", "key_file"], conflicts_with = "iscsi")]
+    pub rbd: Option<(String, String)>,
+    /// Ceph monitor, with port 6789 unless given; repeatable
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_monitor, value_delimiter = ',', requires = "ceph")]
+    pub monitor: Vec<SocketAddr>,
+    /// Ceph user, such as quorate for client.quorate
+    #[arg(long, value_name = "NAME", requires = "ceph")]
+    pub client: Option<String>,
+    /// A file with the output of `ceph auth get-key`, or - for standard input
+    #[arg(long, value_name = "FILE", requires = "ceph")]
+    pub key_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -93,7 +126,8 @@ pub enum StorageCommand {
     #[command(after_help = "Examples:\n  \
          quorate storage create data --nfs nas1:/export/vms\n  \
          quorate storage create san --lun 3600a098038303053\n  \
-         quorate storage create fast --iscsi 192.0.2.7 --iscsi 198.51.100.7 --target iqn.2026-01.example:vms --lun 1")]
+         quorate storage create fast --iscsi 192.0.2.7 --iscsi 198.51.100.7 --target iqn.2026-01.example:vms --lun 1\n  \
+         quorate storage create ceph --rbd vms/site --monitor 192.0.2.7 --client quorate --key-file key")]
     #[command(name = "create", alias = "add", override_usage = domain_usage("create"))]
     Add(Box<DomainArgs>),
     /// Import a storage domain from another site or oVirt, with its disks, VMs, snapshots and templates
@@ -133,7 +167,7 @@ pub enum StorageCommand {
         #[arg(value_name = "PORTAL", value_parser = parse_portal, required = true)]
         portals: Vec<SocketAddr>,
     },
-    /// Show whether a block domain's LUNs are reserved, and the registration of each host
+    /// Show whether hosts can be evicted from a block or Ceph domain, and the registration of each
     #[command(after_help = "Example:\n  quorate storage reservations san")]
     Reservations { domain: String },
     /// Change a domain's name, thresholds, password or reservations
@@ -153,11 +187,11 @@ pub enum StorageCommand {
         /// Below this free space, allocate only for running guests; initially 5 GiB, or 5% of a smaller domain
         #[arg(long, value_name = "SIZE", value_parser = parse_size)]
         critical: Option<u64>,
-        /// Reserve the LUNs of a block domain for registered hosts, which `--release storage` needs; initially false
+        /// Register the hosts on a block or Ceph domain, which `--release storage` needs; initially false
         #[arg(long, conflicts_with_all = ["rename", "required", "warning", "critical", "password_file"])]
         reservations: Option<bool>,
-        /// File with the CHAP password for future logins
-        #[arg(long, value_name = "FILE")]
+        /// File with the CHAP password or the Ceph key for future logins
+        #[arg(long, value_name = "FILE", alias = "key-file")]
         password_file: Option<PathBuf>,
     },
     /// Put an unused storage domain into maintenance, blocking guests and jobs

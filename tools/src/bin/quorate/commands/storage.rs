@@ -8,7 +8,7 @@ use hostd_api::storage::{
     DomainReservationsSet, DomainView, IscsiDiscovery, IscsiTargets,
 };
 use hostd_api::write::WriteResponse;
-use statemachine::storage::{DomainPhase, DomainPlace, DomainStatus, Iscsi};
+use statemachine::storage::{CephAccess, DomainPhase, DomainPlace, DomainStatus, Iscsi};
 use tools::client::ClientError;
 use tools::client::storage::STORAGE_TIMEOUT as WITHIN;
 
@@ -120,7 +120,7 @@ async fn set_reservations(context: &Context, domain: &str, enabled: bool) -> Res
                  set {domain} --reservations false`"
             ))),
             None if found.item.reserved => PollResult::Done(None),
-            None => PollResult::Pending("the hosts are registering their keys".to_owned()),
+            None => PollResult::Pending("the hosts are registering".to_owned()),
         })
     };
     let limit = context.waiting.or_timeout(Wait::SHORT_TIMEOUT);
@@ -133,6 +133,11 @@ async fn set_reservations(context: &Context, domain: &str, enabled: bool) -> Res
 async fn definition(context: &Context, args: DomainArgs) -> Result<DomainAdd, Failure> {
     // Shell completion appends a slash.
     let bare = |path: String| if path.ends_with(":/") { path } else { path.trim_end_matches('/').to_owned() };
+    // clap drops a requirement that conflicts with another option.
+    let has_ceph_option = !args.monitor.is_empty() || args.client.is_some() || args.key_file.is_some();
+    if has_ceph_option && args.cephfs.is_none() && args.rbd.is_none() {
+        return Err(Failure::Usage("--monitor, --client and --key-file need --cephfs or --rbd".to_owned()));
+    }
     let place = match (args.path.map(bare), args.shared.map(bare), args.nfs.map(bare)) {
         (Some(path), ..) => DomainPlace::Local {
             host: context.client.status().await?.member.map(|it| it.host).unwrap_or_default(),
@@ -140,6 +145,21 @@ async fn definition(context: &Context, args: DomainArgs) -> Result<DomainAdd, Fa
         },
         (_, Some(path), _) => DomainPlace::Shared { path },
         (.., Some(export)) => DomainPlace::Nfs { export, version: args.nfs_version },
+        (None, None, None) if args.client.is_some() => {
+            let client = args.client.as_deref().unwrap_or_default();
+            let ceph = CephAccess {
+                monitors: args.monitor.iter().map(ToString::to_string).collect(),
+                client: client.strip_prefix("client.").unwrap_or(client).to_owned(),
+            };
+            match args.rbd {
+                Some((pool, image)) => DomainPlace::Rbd { ceph, pool, image },
+                None => {
+                    let location = bare(args.cephfs.unwrap_or_default());
+                    let (file_system, path) = location.split_once(':').unwrap_or((location.as_str(), "/"));
+                    DomainPlace::Cephfs { ceph, file_system: file_system.to_owned(), path: path.to_owned() }
+                }
+            }
+        }
         (None, None, None) => {
             let iscsi = args.target.map(|target| Iscsi {
                 portal: args.iscsi.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
@@ -149,7 +169,11 @@ async fn definition(context: &Context, args: DomainArgs) -> Result<DomainAdd, Fa
             DomainPlace::Block { luns: args.lun, iscsi }
         }
     };
-    Ok(DomainAdd { name: args.name, place, password: args.password_file.as_deref().map(password::read).transpose()? })
+    Ok(DomainAdd {
+        name: args.name,
+        place,
+        password: args.password_file.or(args.key_file).as_deref().map(password::read).transpose()?,
+    })
 }
 
 async fn import(context: &Context, import: DomainImport) -> Result<(), Failure> {

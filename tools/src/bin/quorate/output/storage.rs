@@ -56,6 +56,10 @@ impl Show for Item<DomainView> {
         if let DomainPlace::Block { iscsi: Some(iscsi), .. } = &domain.place {
             table.field("portals", iscsi.portals().collect::<Vec<_>>().join(" "));
         }
+        if let Some(ceph) = domain.place.ceph() {
+            table.field("monitors", ceph.monitors.join(" "));
+            table.field("client", &ceph.client);
+        }
         table.field("size", or_dash(domain.space.map(|space| format_size(space.total_bytes))));
         table.field("free", free(domain));
         table.field("warning below", format!("{} %", domain.warning_percent));
@@ -76,7 +80,12 @@ impl Show for Item<DomainReservations> {
         table.field("reserved", yes_no(self.item.reserved));
         for host in &self.item.hosts {
             let error = host.error.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-            table.field(&format!("host {}", host.host), format!("key {}, {}{error}", host.key_hex, host.status));
+            let identity = match &host.ceph_client {
+                Some(address) => format!("client {address}, "),
+                None if host.key_hex.is_empty() => String::new(),
+                None => format!("key {}, ", host.key_hex),
+            };
+            table.field(&format!("host {}", host.host), format!("{identity}{}{error}", host.status));
         }
         table.render()
     }

@@ -1,0 +1,139 @@
+//! Runs Ceph's programs as the domain's client. They read the key from standard input, and no file of `/etc/ceph`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use statemachine::storage::CephAccess;
+
+use crate::error::reject;
+use crate::program::Program;
+use crate::system::System;
+use crate::{Error, PathContext, Result};
+
+const CEPH: Program = Program { name: "ceph", package: distro::Package::Ceph };
+const RADOS: Program = Program { name: "rados", package: distro::Package::Ceph };
+pub(super) const RBD: Program = Program { name: "rbd", package: distro::Package::Ceph };
+
+/// By default, the programs wait five minutes for a monitor and forever for an OSD.
+const TIMEOUTS: [&str; 6] =
+    ["--client_mount_timeout", "20", "--rados_mon_op_timeout", "20", "--rados_osd_op_timeout", "30"];
+/// Each request has its own timeout, so this only limits the listing of a large pool.
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(600);
+/// Twenty years. Ceph has no permanent entries, and its default is one hour.
+const BLOCKLIST_SECONDS: &str = "630720000";
+/// From the range for documentation, so no client has it.
+const UNUSED_ADDRESS: &str = "192.0.2.0:0/1";
+/// Has no objects, so its listing transfers nothing.
+const EMPTY_NAMESPACE: &str = "quorate-barrier";
+
+/// Rejects anything but a bare key, such as the first line of a keyring. The error never contains the text.
+pub fn check_key(key: &str) -> Result {
+    let is_base64 = key.trim_end_matches('=').bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
+    match is_base64 && (40..=256).contains(&key.len()) && key.len().is_multiple_of(4) {
+        true => Ok(()),
+        false => reject("the Ceph key is invalid; pass only what `ceph auth get-key` prints, not a keyring"),
+    }
+}
+
+/// Drops the time, thread and level of Ceph's log lines. An error that differs each time would be committed each time.
+fn without_log_prefixes(message: &str) -> String {
+    let (mut words, mut kept) = (message.split(' '), Vec::new());
+    while let Some(word) = words.next() {
+        match word.parse::<jiff::Timestamp>() {
+            Ok(_) => words.by_ref().take(2).for_each(drop),
+            Err(_) => kept.push(word),
+        }
+    }
+    kept.join(" ")
+}
+
+#[derive(Deserialize)]
+pub(super) struct ImageInfo {
+    pub(super) features: Vec<String>,
+    /// Only if the data is in another pool than the image's header.
+    pub(super) data_pool: Option<String>,
+}
+
+pub(super) struct Cluster<'a> {
+    system: &'a System,
+    ceph: &'a CephAccess,
+    key: &'a str,
+}
+
+impl<'a> Cluster<'a> {
+    pub(super) fn new(system: &'a System, ceph: &'a CephAccess, key: &'a str) -> Result<Cluster<'a>> {
+        check_key(key).map(|()| Cluster { system, ceph, key })
+    }
+
+    /// Ceph quotes a key that it cannot decode, so the key is removed from errors.
+    pub(super) fn run_with_key(&self, program: Program, arguments: &[&str]) -> Result<String> {
+        let input = common::program::input(self.key.as_bytes()).at("write", Path::new("the Ceph key"))?;
+        let mut command = self.system.command(program);
+        program.finish_with_timeout(command.args(arguments).stdin(input), PROGRAM_TIMEOUT).map_err(
+            |error| match error {
+                Error::Program { words, .. } => program.failed(without_log_prefixes(&words.replace(self.key, "(key)"))),
+                error => error,
+            },
+        )
+    }
+
+    pub(super) fn run(&self, program: Program, arguments: &[&str]) -> Result<String> {
+        let monitors = self.ceph.monitors.join(",");
+        let files = ["--conf", "/dev/null", "--keyring", "/dev/null", "--keyfile", "/dev/stdin"];
+        let client = ["--id", self.ceph.client.as_str(), "-m", monitors.as_str()];
+        self.run_with_key(program, &[&files[..], &client[..], &TIMEOUTS[..], arguments].concat())
+    }
+
+    /// Reads only the first value, because `osd blocklist ls` appends a second list with the blocklisted ranges.
+    fn query<T: DeserializeOwned>(&self, program: Program, arguments: &[&str]) -> Result<T> {
+        let output = self.run(program, &[arguments, &["--format", "json"][..]].concat())?;
+        T::deserialize(&mut serde_json::Deserializer::from_str(&output))
+            .map_err(|error| program.failed(format!("cannot parse the output of `{}`: {error}", arguments.join(" "))))
+    }
+
+    pub(super) fn image_info(&self, pool: &str, image: &str) -> Result<ImageInfo> {
+        self.query(RBD, &["info", &format!("{pool}/{image}")])
+    }
+
+    pub(super) fn data_pools(&self, file_system: &str) -> Result<Vec<String>> {
+        #[derive(Deserialize)]
+        struct FileSystem {
+            name: String,
+            data_pools: Vec<String>,
+        }
+        let all: Vec<FileSystem> = self.query(CEPH, &["fs", "ls"])?;
+        match all.into_iter().find(|it| it.name == file_system && !it.data_pools.is_empty()) {
+            Some(found) => Ok(found.data_pools),
+            None => reject(format!("Ceph lists no file system {file_system} for client.{}", self.ceph.client)),
+        }
+    }
+
+    pub(super) fn blocklist(&self) -> Result<Vec<String>> {
+        #[derive(Deserialize)]
+        struct Entry {
+            addr: String,
+        }
+        let entries: Vec<Entry> = self.query(CEPH, &["osd", "blocklist", "ls"])?;
+        Ok(entries.into_iter().map(|entry| entry.addr).collect())
+    }
+
+    /// Returns when the monitors have committed the entry. The OSDs may not have it yet.
+    pub(super) fn add_to_blocklist(&self, address: &str) -> Result {
+        self.run(CEPH, &["osd", "blocklist", "add", address, BLOCKLIST_SECONDS]).map(drop)
+    }
+
+    pub(super) fn check_blocklist_permission(&self) -> Result {
+        self.run(CEPH, &["osd", "blocklist", "add", UNUSED_ADDRESS, "1"]).map(drop).map_err(|error| {
+            let client = &self.ceph.client;
+            Error::Refused(format!("client.{client} cannot blocklist, which needs mon 'profile rbd': {error}"))
+        })
+    }
+
+    /// Returns when every placement group of the pool has the current OSD map. A new client gets that map from a monitor,
+    /// a listing sends a request to each group, and a group serves no request from a client with a newer map.
+    pub(super) fn wait_for_osds(&self, pool: &str) -> Result {
+        self.run(RADOS, &["--pool", pool, "--namespace", EMPTY_NAMESPACE, "ls"]).map(drop)
+    }
+}

@@ -1,0 +1,96 @@
+//! Maps an RBD image with the kernel client.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use super::CephDomain;
+use super::cluster::{Cluster, RBD};
+use crate::error::{ignore_kind, reject};
+use crate::medium::Access;
+use crate::system::{BlockDevice, System, attribute, entries, file_name};
+use crate::{Error, PathContext, Result};
+
+/// With `exclusive-lock`, the hosts would pass the lock around for each write, and blocklist a slow holder. The others
+/// depend on it. In the order in which they can be disabled.
+const LOCKING_FEATURES: [&str; 4] = ["journaling", "fast-diff", "object-map", "exclusive-lock"];
+
+pub(super) struct Mapping {
+    device: BlockDevice,
+    sysfs: PathBuf,
+}
+
+impl Mapping {
+    fn at(system: &System, link: &Path) -> Option<Mapping> {
+        let name = file_name(&fs::read_link(link).ok()?);
+        let sysfs = system.path("sys/bus/rbd/devices").join(name.strip_prefix("rbd")?);
+        Some(Mapping { device: system.device(&name), sysfs })
+    }
+
+    pub(super) fn attribute(&self, name: &str) -> String {
+        attribute(&self.sysfs.join(name))
+    }
+
+    /// The kernel reuses the number of an unmapped device, but no two clients have the same id.
+    fn retired_link(&self, domain: &CephDomain<'_>) -> PathBuf {
+        domain.point.with_extension(format!("retired-{}", self.attribute("client_id")))
+    }
+}
+
+pub(super) fn mapping(domain: &CephDomain<'_>, pool: &str, image: &str) -> Option<Mapping> {
+    Mapping::at(&domain.system, &domain.point)
+        .filter(|it| it.attribute("pool") == pool && it.attribute("name") == image)
+}
+
+pub(super) fn map(domain: &CephDomain<'_>, cluster: &Cluster<'_>, pool: &str, image: &str) -> Result {
+    let (name, features) = (format!("{pool}/{image}"), cluster.image_info(pool, image)?.features);
+    let locking: Vec<_> = LOCKING_FEATURES.into_iter().filter(|it| features.iter().any(|has| has == it)).collect();
+    if !locking.is_empty() {
+        return reject(format!(
+            "RBD image {name} has an exclusive lock, but all hosts write to it; run `rbd feature disable {name} {}`",
+            locking.join(" ")
+        ));
+    }
+    let mode = if domain.access == Access::Look { "ro" } else { "rw" };
+    let protocol = if domain.ceph.uses_msgr2() { ",ms_mode=prefer-crc" } else { "" };
+    // No `osd_request_timeout`: an aborted write could still reach an OSD after a later one.
+    let run = |more: &str| {
+        cluster.run(RBD, &["device", "map", &name, "--options", &format!("{mode},noshare{protocol}{more}")])
+    };
+    // Windows reads into a shared dummy page, which fails the checksum without `rxbounce`. Linux before 5.17 and `rbd`
+    // before 16.2.8 reject that option.
+    let output = match run(",rxbounce") {
+        Err(Error::Program { words, .. }) if words.contains("rxbounce") || words.contains("(22)") => run(""),
+        result => result,
+    }?;
+    let node = domain.system.path(output.trim());
+    ignore_kind(ErrorKind::NotFound, fs::remove_file(&domain.point).at("remove", &domain.point))?;
+    symlink(&node, &domain.point).at("create", &domain.point)?;
+    match mapping(domain, pool, image) {
+        Some(_) => Ok(()),
+        None => Err(RBD.failed(format!("{:?} is not a mapping of {name}", output.trim()))),
+    }
+}
+
+/// The device stays mapped, because volumes are built on it until they are moved to its successor.
+pub(super) fn retire(domain: &CephDomain<'_>, pool: &str, image: &str) -> Result {
+    let Some(current) = mapping(domain, pool, image) else { return Ok(()) };
+    fs::rename(&domain.point, current.retired_link(domain)).at("rename", &domain.point)
+}
+
+pub(super) fn unmap_retired(domain: &CephDomain<'_>) -> Result {
+    let prefix = format!("{}.retired-", file_name(&domain.point));
+    let links = domain.point.parent().map(entries).unwrap_or_default();
+    for link in links.iter().filter(|link| file_name(link).starts_with(&prefix)) {
+        if let Some(retired) = Mapping::at(&domain.system, link).filter(|it| it.retired_link(domain) == *link) {
+            if !retired.device.holders().is_empty() {
+                continue;
+            }
+            let node = retired.device.node().display().to_string();
+            domain.system.run(RBD, &["--conf", "/dev/null", "--no-mon-config", "device", "unmap", &node])?;
+        }
+        fs::remove_file(link).at("remove", link)?;
+    }
+    Ok(())
+}
