@@ -158,7 +158,7 @@ fn kernel_command_line(host: HostId, system: System, accelerator: Accelerator) -
     let common = format!("console=ttyS0 panic=-1 quiet clocksource=tsc tsc=reliable{tuning}");
     match system {
         // For the kvm parameter see `image/host.rs`. On an emulated host, udev can exceed systemd's 90 s timeout.
-        System::Debian | System::DebianWithStorage | System::DebianWithNetworkManagers => {
+        System::Debian | System::DebianWithStorage | System::DebianWithCeph | System::DebianWithNetworkManagers => {
             format!("{common} root=/dev/vda rw kvm.min_timer_period_us=100000 systemd.default_device_timeout_sec=400")
         }
         // The last `lsm` wins, and omits Landlock. EL also disables pressure stall information by default.

@@ -74,6 +74,8 @@ pub enum System {
     Debian,
     /// Like debian, plus NFS, iSCSI and LVM clients and servers, and LUNs.
     DebianWithStorage,
+    /// Like debian-with-storage, plus Ceph's clients and GlusterFS.
+    DebianWithCeph,
     /// Like debian, plus ifupdown and NetworkManager. The hosts have three NICs, and no address.
     DebianWithNetworkManagers,
     /// Three Debian hosts that resemble Enterprise Linux 9, with two NICs. Further hosts are like debian-with-storage.
@@ -109,7 +111,7 @@ impl System {
     /// fast and never lose a write.
     pub fn luns(self) -> &'static [(&'static str, u64)] {
         match self {
-            System::DebianWithStorage => {
+            System::DebianWithStorage | System::DebianWithCeph => {
                 &[("lun1", 32), ("lun2", 4), ("lun3", 8), ("lun4", 8), ("nas", 32), ("bundle", 1)]
             }
             _ => &[],

@@ -26,6 +26,8 @@ const PACKAGES: &str = "systemd-sysv,udev,dbus,linux-image-cloud-amd64,initramfs
 const STORAGE: &str = ",qemu-utils,nfs-common,lvm2,open-iscsi,multipath-tools,nfs-kernel-server,tgt,e2fsprogs,python3,jq,\
                        curl,openssh-client,restic";
 
+const CEPH: &str = ",ceph-common,glusterfs-server";
+
 const NETWORK_MANAGERS: &str = ",ifupdown,ifenslave,network-manager,iputils-ping";
 
 const SETTLE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/host/settle"));
@@ -48,11 +50,11 @@ pub struct DebianHost {
 /// Builds the image once (two minutes) and caches it with the lab's downloads.
 pub fn build(dir: &LabDir, system: System, on_progress: &mut dyn FnMut(&str)) -> Result<DebianHost> {
     let more = match system {
-        System::DebianWithStorage => STORAGE,
+        System::DebianWithStorage | System::DebianWithCeph => STORAGE,
         System::DebianWithNetworkManagers => NETWORK_MANAGERS,
         _ => "",
     };
-    let packages = [PACKAGES, more].concat();
+    let packages = [PACKAGES, more, if system == System::DebianWithCeph { CEPH } else { "" }].concat();
     let inputs = format!("{RELEASE} {packages} {SETTLE} {LEFT_OUT:?} {OWN_DISK_BYTES}");
     let home = dir.cache().join(format!("debian-host-{}", &blake3::hash(inputs.as_bytes()).to_hex()[..16]));
     if !home.exists() {

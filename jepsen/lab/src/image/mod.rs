@@ -26,7 +26,7 @@ use crate::paths::LabDir;
 use crate::state::System;
 
 pub use debian::DebianHost;
-pub use packages::run;
+pub use packages::{ceph_files, run};
 
 /// The current boot images. Stored in `images/current.json` and read at each power-on, so that the next power cycle
 /// picks up a rebuilt image.

@@ -200,6 +200,20 @@ pub fn scsi_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Pat
     Ok(root)
 }
 
+/// Ceph's daemons and tools, which run on this machine with its C library and its Python.
+pub fn ceph_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let root = dir.cache().join("ceph-files");
+    if !root.exists() {
+        let is_needed = |name: &str| {
+            let is_library = name.starts_with("lib") && name != "libc6" && !name.starts_with("libpython");
+            is_library || name.starts_with("ceph") || name.starts_with("python3-") && name != "python3-minimal"
+        };
+        let packages = selected_dependencies(&["ceph-mon", "ceph-osd", "ceph-mds", "ceph-common"], is_needed)?;
+        unpack(dir, &packages, &root, on_progress)?;
+    }
+    Ok(root)
+}
+
 fn is_left_out(name: &str) -> bool {
     name.contains("perl") || LEFT_OUT.iter().any(|left| name.starts_with(left))
 }

@@ -2,6 +2,7 @@
 //! The admin commands are in the scripts of `jepsen/lab/domains`. [`spm`] fails the SPM during jobs, and [`lease`] fails a
 //! guest's host.
 
+mod ceph;
 mod direct_lun;
 mod eviction;
 mod guest_reservations;
@@ -48,6 +49,8 @@ pub enum Part {
     DirectLun,
     /// A stalled host is evicted from a reserved LUN, and its guest restarts elsewhere.
     Eviction,
+    /// RBD and CephFS through snapshots, migrations, an outage and an eviction, and GlusterFS. Runs only if named.
+    Ceph,
     /// One guest fences another with SCSI reservations on a multipath LUN.
     GuestReservations,
     /// A deleted disk that is still open, and a guest whose host is falsely declared off.
@@ -66,7 +69,7 @@ pub enum Part {
     Import,
 }
 
-/// Runs all parts if `parts` is empty.
+/// If `parts` is empty, runs all parts except [`Part::Ceph`], which needs other hosts.
 pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()> {
     prepare(stage, "").await?;
     // Each domain costs every host its setup and its probes, so a run gets only those that it needs.
@@ -76,7 +79,8 @@ pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()
     } else if has_any(&[Part::Leases, Part::Snapshots, Part::Backup]) {
         script(stage, CLIENT_HOST, "add basic").await?;
     }
-    for part in Part::value_variants().iter().filter(|part| parts.is_empty() || parts.contains(part)) {
+    let is_wanted = |part: &&Part| parts.contains(part) || parts.is_empty() && **part != Part::Ceph;
+    for part in Part::value_variants().iter().filter(is_wanted) {
         stage.hosts_are_up().await?;
         match part {
             Part::Leases => {
@@ -94,6 +98,7 @@ pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()
             Part::Multipath => multipath::run(stage).await?,
             Part::DirectLun => direct_lun::run(stage).await?,
             Part::Eviction => eviction::run(stage).await?,
+            Part::Ceph => ceph::run(stage).await?,
             Part::GuestReservations => guest_reservations::run(stage).await?,
             Part::Backup => backup(stage, snapshots).await?,
             Part::Import => import(stage).await?,

@@ -348,6 +348,8 @@ pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions
         "these scenarios need different lab configurations"
     );
     ensure!(!options.reuse || scenarios == [Scenario::EnterpriseLinux], "only `enterprise-linux` supports --reuse");
+    let has_ceph = scenarios == [Scenario::Domains] && options.parts::<domains::Part>()?.contains(&domains::Part::Ceph);
+    let system = if has_ceph { System::DebianWithCeph } else { system };
     let hosts = match scenarios {
         [Scenario::Domains] if options.parts::<domains::Part>()? == [domains::Part::Multipath] => 2,
         [Scenario::EnterpriseLinux] if !enterprise_linux::needs_debian_host(&options.parts()?) => 3,
