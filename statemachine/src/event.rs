@@ -346,7 +346,8 @@ events! {
     120 JobProgressed level 11 { job: JobId, progress: Progress }
     /// A step of the job completed, and these steps remain.
     121 JobAdvanced level 11 max(|e| JobStep::content_level(&e.steps)) { job: JobId, steps: Vec<JobStep> }
-    122 JobEnded level 11 { job: JobId, kind: JobKind, subject: String, vm: Option<VmId>, failure: Option<String> }
+    122 JobEnded level 11 max(|e| if e.kind == JobKind::Sparsify { crate::storage::SPARSIFY_LEVEL } else { 11 })
+        { job: JobId, kind: JobKind, subject: String, vm: Option<VmId>, failure: Option<String> }
     /// A host was assigned these tasks. The attempt's token is the seq of this batch.
     123 AttemptBegan level 11 max(|e| e.attempt.content_level()) { attempt: Attempt }
     /// The attempt is stale, because its host was fenced. Its volumes stay reserved until it has ended.

@@ -65,6 +65,7 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "get /v1/disks/{disk}",
         "post /v1/disks/{disk}/move",
         "post /v1/disks/{disk}/resize",
+        "post /v1/disks/{disk}/sparsify",
         "post /v1/hosts/join",
         "get /v1/instance-types",
         "get /v1/jobs",

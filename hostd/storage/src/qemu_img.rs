@@ -1,6 +1,8 @@
 //! Runs qemu-img with every file and format specified explicitly. It follows no file name in an image header, and
 //! is confined to those files (ADR 72), because uploaded and guest-written images are untrusted.
 
+pub(crate) mod overlay;
+
 use std::ffi::OsString;
 use std::fs::File;
 use std::ops::Range;

@@ -2,6 +2,7 @@
 
 mod overwrite;
 mod result;
+mod sparsify;
 #[cfg(test)]
 mod tests;
 mod upload;

@@ -61,6 +61,7 @@ const JOBS: Record<string, string> = {
   copy: "복사",
   move: "이동",
   resize: "크기 변경",
+  sparsify: "공간 회수",
   snapshot: "스냅샷",
   restore: "복원",
   merge: "병합",

@@ -37,6 +37,8 @@ export const storageInEnglish = {
   createDisk: "Create disk",
   size: "Size",
   resize: "Resize",
+  sparsify: "Sparsify",
+  sparsifyHelp: "Frees the space of the zeros in a stopped disk. Run fstrim in the guest first, so that deleted files count too.",
   templateLost: "Deleting a template is permanent. VMs created from it keep working, including thin clones.",
   lost: "The data is deleted permanently.",
   upload: "Upload image",

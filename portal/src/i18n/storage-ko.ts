@@ -59,6 +59,8 @@ export const storageInKorean: typeof storageInEnglish = {
   createDisk: "디스크 생성",
   size: "크기",
   resize: "크기 변경",
+  sparsify: "공간 회수",
+  sparsifyHelp: "중지된 디스크에서 0으로 채워진 공간을 회수합니다. 삭제된 파일의 공간도 회수하려면 먼저 게스트에서 fstrim을 실행하십시오.",
   templateLost: "템플릿은 영구적으로 삭제됩니다. 템플릿으로 만든 가상 머신은 씬 클론을 포함하여 계속 작동합니다.",
   lost: "데이터가 영구적으로 삭제됩니다.",
   upload: "이미지 업로드",

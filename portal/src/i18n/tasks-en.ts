@@ -9,6 +9,7 @@ const kinds: Record<TaskOperation, string> = {
   copy: "Copy disk",
   move: "Move disk",
   resize: "Resize disk",
+  sparsify: "Sparsify disk",
   snapshot: "Create snapshot",
   restore: "Restore VM",
   merge: "Merge disk layers",

@@ -23,6 +23,7 @@ export const tasksInKorean: typeof tasksInEnglish = {
     copy: "디스크 복사",
     move: "디스크 이동",
     resize: "디스크 크기 변경",
+    sparsify: "디스크 공간 회수",
     snapshot: "스냅샷 생성",
     restore: "가상 머신 복원",
     merge: "디스크 레이어 병합",

@@ -100,6 +100,12 @@ function actionsOf(disk: DiskView, catalog: Catalog): RowAction[] {
     { text: catalog.vmDisks.details, dialog: (props) => <DiskDetails {...props} disk={disk} /> },
     { text: catalog.actions.change, dialog: (props) => <EditDisk {...props} disk={disk} /> },
     { text: catalog.storage.resize, dialog: (props) => <ResizeDisk {...props} disk={disk} /> },
+    confirmedAction(
+      catalog.storage.sparsify,
+      catalog.storage.sparsifyHelp,
+      { method: "POST", path: `/v1/disks/${disk.id}/sparsify`, body: {} },
+      { send: writeJob },
+    ),
     { text: catalog.vmDisks.copy, dialog: (props) => <CopyDisk {...props} disk={disk} /> },
     { text: catalog.vmDisks.move, dialog: (props) => <MoveDisk {...props} disk={disk} /> },
     { text: catalog.vmDisks.download, dialog: (props) => <DownloadDisk {...props} disk={disk} /> },

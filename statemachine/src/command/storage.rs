@@ -194,6 +194,10 @@ pub enum StorageCommand {
         domain: DomainId,
         is_enabled: bool,
     },
+    /// Frees the space of the zeros in the top of a stopped disk. Level 13.
+    DiskSparsify {
+        disk: DiskId,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -17,6 +17,8 @@ use super::{
 use crate::ids::{Epoch, HostId, Seq, VmId};
 use crate::state::{Disk, GuestStatus, State, SuspensionPhase, Vm};
 
+pub(crate) const SPARSIFY_LEVEL: u32 = 13;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Job {
     pub kind: JobKind,
@@ -66,6 +68,8 @@ pub enum JobKind {
     LiveRestore,
     /// Takes writes for an existing disk. Level 12.
     Overwrite,
+    /// Rewrites the top of a stopped disk without its zeros. Level 13.
+    Sparsify,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -174,6 +178,8 @@ pub enum Source {
     Changes(Box<BackupChanges>),
     /// The image file of an overwrite. Level 13.
     Staged(Box<super::StagedImage>),
+    /// A copy of this overlay alone, on the same parent. Level 13.
+    Layer(VolumeId),
 }
 
 impl JobStep {
@@ -360,6 +366,7 @@ impl Job {
         let of_kind = match self.kind {
             JobKind::CheckpointMerge | JobKind::LiveRestore => crate::backup::FEATURE_LEVEL,
             JobKind::Overwrite => super::OVERWRITE_LEVEL,
+            JobKind::Sparsify => SPARSIFY_LEVEL,
             _ if self.mirror().is_some() => MIRROR_LEVEL,
             _ => super::FEATURE_LEVEL,
         };
@@ -419,13 +426,14 @@ impl Source {
         match self {
             Source::Path(disk) => disk.feature_level(),
             Source::Staged(_) => super::OVERWRITE_MODE_LEVEL,
+            Source::Layer(_) => SPARSIFY_LEVEL,
             _ => 1,
         }
     }
 
     fn volume(&self) -> Option<VolumeId> {
         match self {
-            Source::Over(volume) | Source::Copy(volume) => Some(*volume),
+            Source::Over(volume) | Source::Copy(volume) | Source::Layer(volume) => Some(*volume),
             Source::Changes(changes) => Some(changes.over),
             Source::Staged(staged) => staged.volume,
             _ => None,

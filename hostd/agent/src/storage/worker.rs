@@ -220,6 +220,7 @@ impl Run<'_> {
             }
             Source::Unwritten | Source::Upload(_) | Source::Staged(_) => work.unwritten(volume).map(|_| None),
             Source::Copy(from) => work.copy(*from, volume).map(Some),
+            Source::Layer(from) => work.copy_overlay(*from, volume).map(|()| None),
             Source::Path(disk) if self.is_new_variables(volume, disk) => work.empty(volume).map(|()| None),
             Source::Path(disk) => self.adopt(work, disk, volume).map(Some),
             Source::Changes(it) => backup::restore(self.storage, work, volume, &it.to, Some(&it.base)).map(|()| None),

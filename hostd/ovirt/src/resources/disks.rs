@@ -54,12 +54,7 @@ pub(super) fn collections() -> Vec<Collection> {
         .on_remove(remove)
         .action("copy", copy)
         .action("move", relocate)
-        .action("sparsify", |_| async {
-            Err(Fault::bad_request(
-                "Quorate does not read a disk's file systems to find free space; set `pass_discard` on the \
-                 attachment, and run `fstrim` in the guest",
-            ))
-        });
+        .action("sparsify", sparsify);
     let files = |call: Call| async move {
         let file = |it: &Value| json!({"id": it.id(), "name": it["name"], "type": "iso"});
         Ok(of_domain(call).await?.iter().filter(|it| it["content_type"] == "iso").map(file).collect())
@@ -299,4 +294,8 @@ async fn relocate(call: Call) -> Result {
     let domain = read_target(&call).await?;
     call.input.accept_hints(&["disk_profile", "quota"]);
     call.start_job(&format!("disks/{}/move", call.item.id()), json!({"storage": domain})).await.map(drop)
+}
+
+async fn sparsify(call: Call) -> Result {
+    call.start_job(&format!("disks/{}/sparsify", call.item.id()), json!({})).await.map(drop)
 }

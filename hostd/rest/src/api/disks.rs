@@ -52,6 +52,11 @@ routes! {
     resize(writer, disk: Path, body: Body<DiskResize>) -> WriteResponse
         => disks::resize(&writer, &disk, body).await?;
 
+    /// Frees the space of the zeros in the top layer of a stopped disk. Its content does not change.
+    POST "/v1/disks/{disk}/sparsify" [Create, DiskManage]
+    sparsify(writer, disk: Path, _: Body<EmptyBody>) -> WriteResponse
+        => disks::sparsify(&writer, &disk).await?;
+
     /// Moves a disk and its snapshots to another domain, even while its guest runs.
     POST "/v1/disks/{disk}/move" [Create]
     relocate(writer, disk: Path, body: Body<DiskMove>) -> WriteResponse

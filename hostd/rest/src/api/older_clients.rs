@@ -114,6 +114,7 @@ const JOB_KIND: &[Addition] = &[
     Values(V0_3, &["checkpoint_merge"], "merge"),
     Values(V0_3, &["live_restore"], "restore"),
     Values(V0_3, &["overwrite"], "upload"),
+    Values(V0_4, &["sparsify"], "copy"),
 ];
 
 const TOKEN: &[Addition] = &[

@@ -239,6 +239,12 @@ pub async fn resize(writer: &Writer, name: &str, body: DiskResize) -> Result<Wri
     writer.write(StorageCommand::DiskResize { disk, bytes: body.bytes }.into()).await
 }
 
+pub async fn sparsify(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
+    let disk = writer.disk(name).await?;
+    writer.write(StorageCommand::DiskSparsify { disk }.into()).await
+}
+
 pub async fn relocate(writer: &Writer, name: &str, body: DiskMove) -> Result<WriteResponse, Problem> {
     writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let disk = writer.disk(name).await?;

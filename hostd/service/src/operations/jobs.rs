@@ -41,7 +41,7 @@ pub(super) fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
             _ if roles.highest_on_projects().is_some() && roles.is_foreign(state, &OwnedObject::Job(job.id)) => false,
             (Some(vm), _) if roles.sees(state, vm) => true,
             _ if has_ended && roles.is_tenant(state) => false,
-            (_, JobKind::Create | JobKind::Resize | JobKind::Move) => state
+            (_, JobKind::Create | JobKind::Resize | JobKind::Move | JobKind::Sparsify) => state
                 .find_disk(&job.subject)
                 .is_some_and(|disk| managed.contains(&disk) || roles.on_domain_of(state, disk).is_some()),
             (None, JobKind::Clone) => state.vm_by_name(&job.subject).is_some_and(|(vm, _)| roles.sees(state, vm)),

@@ -36,6 +36,7 @@ generators! { draw;
     "Storage.DiskCreate" Tenant 16 => (new_disk(draw)?);
     "Storage.DiskChange" Tenant 3 => {"disk": draw.disk()?, "name": draw.maybe(draw.name("disk")), "wipe": draw.flag()};
     "Storage.DiskResize" Tenant 4 => {"disk": draw.disk()?, "bytes": (4 + draw.below(12)) * MIB};
+    "Storage.DiskSparsify" Tenant 3 => {"disk": draw.disk()?};
     "Storage.DiskMove" Tenant 8 => {"disk": draw.disk()?, "domain": draw.domain()?};
     "Storage.DiskRemove" Tenant 6 => {"disk": draw.disk()?};
     "Storage.DiskAdopt" Infrastructure 8

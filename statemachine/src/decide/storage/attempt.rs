@@ -90,6 +90,7 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &StepEffe
         let parent = match &source {
             Source::Over(under) => Some(*under),
             Source::Changes(changes) => Some(changes.over),
+            Source::Layer(layer) => draft.volume(*layer)?.parent,
             _ => None,
         };
         if parent.and_then(|under| draft.state.chain(under)).is_some_and(|chain| chain.len() > Disk::MAX_BACKING) {
@@ -99,7 +100,7 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &StepEffe
             StoredVolume { domain, disk, parent, allocation, bytes, extents: Vec::new(), wipe: known.wipe };
         let volume = allocate(draft, definition)?;
         // An empty overlay is space for the guest that writes to it.
-        if parent.is_none() {
+        if parent.is_none() || matches!(source, Source::Layer(_)) {
             check_reserve(draft, domain)?;
         }
         systems.extend((known.content == DiskContent::Data).then_some(volume));

@@ -27,6 +27,7 @@ pub(super) mod registered_lun;
 mod reservation;
 mod snapshot;
 mod snapshot_disks;
+mod sparsify;
 mod template;
 mod tpm;
 
@@ -82,6 +83,9 @@ command_table! {
     DiskResize { disk, bytes }:
         level 11, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
         => disk::resize(draft, *disk, *bytes);
+    DiskSparsify { disk }:
+        level 13, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
+        => sparsify::order(draft, *disk);
     DiskRemove { disk }:
         level 11, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
         => disk::remove(draft, *disk);

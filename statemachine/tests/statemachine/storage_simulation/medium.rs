@@ -67,6 +67,9 @@ impl Medium {
     pub fn work(&mut self, state: &State, task: &Task) -> Option<()> {
         match *task {
             Task::Fill { volume, source: Source::Copy(from) } => self.make(state, volume, self.read(state, from)?),
+            Task::Fill { volume, source: Source::Layer(from) } => {
+                self.make(state, volume, self.image(state, from)?.blocks.clone())
+            }
             Task::Fill { volume, .. } => self.make(state, volume, Content::new()),
             Task::CopyLayer { from, to } => self.make(state, to, self.image(state, from)?.blocks.clone()),
             Task::Commit { child, parent } => self.write(state, parent, &self.image(state, child)?.blocks.clone()),

@@ -17,6 +17,7 @@ mod resize;
 mod rules;
 mod site;
 mod snapshot_disks;
+mod sparsify;
 
 use std::collections::BTreeMap;
 

@@ -184,5 +184,6 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
         C::SnapshotRemoveDisk { vm, snapshot, disk },
         C::DiskRemoveWithSnapshots { disk },
         C::DomainSetReservations { domain, is_enabled: true },
+        C::DiskSparsify { disk },
     ]
 }

@@ -20,6 +20,7 @@ mod model;
 mod ovirt;
 mod reserve;
 mod sizes;
+mod sparsify;
 mod stalled_leader;
 mod transfers;
 mod uploads;

@@ -182,6 +182,16 @@ pub enum DiskCommand {
         #[command(flatten)]
         follow: Follow,
     },
+    /// Free the space of the zeros in a stopped disk; its content and its snapshots do not change
+    ///
+    /// No file system is read, so run `fstrim` in the guest first. The job needs space for a copy of the disk's top
+    /// layer.
+    #[command(after_help = "Example:\n  quorate disk sparsify web1-root")]
+    Sparsify {
+        disk: String,
+        #[command(flatten)]
+        follow: Follow,
+    },
     /// Attach a disk to a VM, or insert an ISO image into its first drive; for more options, use `vm hotplug --disk
     /// id=ID,path=disk:NAME`
     #[command(after_help = "Example:\n  quorate disk attach data1 web1")]

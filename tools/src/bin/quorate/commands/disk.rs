@@ -78,6 +78,10 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             }
             finish(context, &response, follow, &format!("disk {disk} resized to {}", format_size(size))).await
         }
+        DiskCommand::Sparsify { disk, follow } => {
+            let response = client.post(&["v1", "disks", &disk, "sparsify"], &EmptyBody {}).await?;
+            finish(context, &response, follow, &format!("disk {disk} sparsified")).await
+        }
         DiskCommand::Attach { disk, vm, read_only, bus } => {
             attach(context, show(context, &disk).await?.item, &vm, read_only, bus).await
         }

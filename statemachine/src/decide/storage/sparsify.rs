@@ -1,0 +1,27 @@
+//! Sparsifies a disk: its top is rewritten into a new volume, so a failed or fenced attempt leaves the disk as it was.
+
+use super::RuleResult;
+use super::draft::{Draft, state_error};
+use super::job::JobRequest;
+use crate::reasons;
+use crate::rejection::EntityKind;
+use crate::storage::{Allocation, DiskId, JobKind, NewVolume, Source, StepEffect};
+
+pub(super) fn order(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
+    let (known, order) = (draft.disk(disk)?, JobRequest::on_disk(draft, JobKind::Sparsify, disk)?);
+    let (top, volume) = draft.top(disk)?;
+    let reject = |why: &str| Err(state_error(EntityKind::Disk, &known.name, why));
+    if !known.is_resizable() {
+        return reject(reasons::SPARSIFY_NEEDS_HARD_DISK);
+    }
+    let is_raw_on_luns = volume.allocation != Allocation::Thin && draft.domain(volume.domain)?.place.is_block();
+    if is_raw_on_luns || draft.state.is_preallocated(disk) {
+        return reject(reasons::SPARSIFY_FULLY_ALLOCATED);
+    }
+    if order.0.live {
+        return reject(reasons::SPARSIFY_NEEDS_STOP);
+    }
+    let source = if volume.parent.is_some() { Source::Layer(top) } else { Source::Copy(top) };
+    let copy = NewVolume { disk, domain: volume.domain, allocation: volume.allocation, bytes: volume.bytes, source };
+    order.make(vec![copy], StepEffect::Nothing).submit(draft)
+}
