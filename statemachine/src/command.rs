@@ -58,7 +58,8 @@ pub use project::{CreatingCommand, ProjectChange, ProjectCommand};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use standby::{SavedReplica, SiteBackupCommand, StandbyCommand};
 pub use storage::{
-    CloneSource, DiskOrigin, DomainChange, HostWriters, NewDisk, ReservationReport, StorageCommand, StorageReport,
+    CloneSource, DiskOrigin, DomainChange, HostWriters, ImageSourceChange, NewDisk, ReservationReport, StorageCommand,
+    StorageReport,
 };
 pub use traffic::{NicPolicyChange, TrafficCommand};
 pub use users::{AuthProof, DirectoryStatus, UserChange};

@@ -679,6 +679,18 @@ events! {
     480 LunDefined level 13 { lun: DiskId, definition: crate::storage::RegisteredLun }
     /// The registration of a direct LUN was deleted. Its data is unchanged.
     481 LunRemoved level 13 { lun: DiskId, name: String }
+    /// An image source was created or changed. A new URL ends the running refresh, and requests another.
+    500 ImageSourceDefined level 13 { name: String, settings: crate::storage::ImageSourceSettings }
+    /// An image source was deleted. Its versions stay as ordinary disks.
+    501 ImageSourceRemoved level 13 { name: String }
+    /// A user has requested a refresh ahead of the schedule.
+    502 ImageRefreshRequested level 13 { name: String }
+    /// The leader checks the URL, and may upload a new version as this disk.
+    503 ImageRefreshStarted level 13 { name: String, disk: DiskId }
+    /// `version` is the number of the new version, if the image has changed.
+    504 ImageRefreshEnded level 13 { name: String, version: Option<u32>, failure: Option<String> }
+    /// The disk is a version of an image source, until it is renamed.
+    505 ImageVersionDefined level 13 { disk: DiskId, version: crate::storage::ImageVersion }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -846,6 +858,14 @@ impl Event {
             Event::DeviceMappingRemoved(e) => vec![format!("device_mapping/{}", e.name)],
             Event::LunDefined(e) => vec![format!("lun/{}", e.lun)],
             Event::LunRemoved(e) => vec![format!("lun/{}", e.lun)],
+            Event::ImageSourceDefined(ImageSourceDefined { name, .. })
+            | Event::ImageSourceRemoved(ImageSourceRemoved { name })
+            | Event::ImageRefreshRequested(ImageRefreshRequested { name })
+            | Event::ImageRefreshStarted(ImageRefreshStarted { name, .. })
+            | Event::ImageRefreshEnded(ImageRefreshEnded { name, .. }) => vec![format!("image_source/{name}")],
+            Event::ImageVersionDefined(e) => {
+                vec![format!("image_source/{}", e.version.source), format!("disk/{}", e.disk)]
+            }
             Event::VfProfileDefined(e) => vec![network(&e.network)],
             Event::VmHostDevicesBooked(e) => vec![vm(&e.vm), host(&e.host)],
             Event::LeaderChanged(e) => vec![host(&e.host)],

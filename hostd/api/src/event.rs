@@ -346,6 +346,7 @@ impl EventFilter {
             "address_set",
             "device_mapping",
             "lun",
+            "image_source",
             "project",
         ];
         if let Some(entity) = filter.entities.iter().find(|term| !is_term_of(term, &entities)) {

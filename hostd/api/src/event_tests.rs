@@ -122,6 +122,10 @@ fn an_event_is_read_back_from_the_stream_as_the_log_has_it() {
             Event::RepositoryDefined(defined) => defined.definition.key = Sealed::default(),
             Event::WebhookDefined(defined) => defined.webhook.secret = Sealed::default(),
             Event::LunDefined(defined) => defined.definition.secret = Some(Sealed::default()),
+            Event::ImageSourceDefined(defined) => {
+                defined.settings.url.sealed = Sealed::default();
+                defined.settings.checksum_url.iter_mut().for_each(|url| url.sealed = Sealed::default());
+            }
             Event::VmImportChanged(changed) => changed.record.progress.clear(),
             Event::VmImportProgressed(progressed) => progressed.progress.clear(),
             // `redact_tests.rs` checks how their user data and unattend files are masked.

@@ -24,6 +24,7 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         StateEntry::Directory(_, directory) => clear(&mut Arc::make_mut(directory).secret),
         StateEntry::Domain(_, domain) => clear(&mut domain.secret),
         StateEntry::Lun(_, lun) => clear(&mut lun.secret),
+        StateEntry::ImageSource(_, source) => clear_urls(&mut source.settings),
         StateEntry::Repository(_, it) => clear(it.secret_access_key.iter_mut().chain([&mut it.key])),
         // It describes the source, so only a site admin reads it.
         StateEntry::VmImport(_, record) => record.progress.clear(),
@@ -141,6 +142,7 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         | StateEntry::Registration(..)
         | StateEntry::Disk(..)
         | StateEntry::DiskName(..)
+        | StateEntry::ImageVersion(..)
         | StateEntry::Volume(..)
         | StateEntry::SnapshotSchedule(..)
         | StateEntry::Pool(..)
@@ -188,6 +190,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         Event::DirectoryDefined(e) => clear(&mut Arc::make_mut(&mut e.directory).secret),
         Event::DomainDefined(e) => clear(&mut e.definition.secret),
         Event::LunDefined(e) => clear(&mut e.definition.secret),
+        Event::ImageSourceDefined(e) => clear_urls(&mut e.settings),
         Event::RepositoryDefined(e) => clear(e.definition.secret_access_key.iter_mut().chain([&mut e.definition.key])),
         Event::SiteCertificateChanged(e) => clear([&mut e.certificate.key]),
         Event::TotpEnabled(e) => clear(e.recovery_codes.iter_mut().chain([&mut e.secret])),
@@ -285,6 +288,11 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::DeviceMappingDefined(_)
         | Event::DeviceMappingRemoved(_)
         | Event::LunRemoved(_)
+        | Event::ImageSourceRemoved(_)
+        | Event::ImageRefreshRequested(_)
+        | Event::ImageRefreshStarted(_)
+        | Event::ImageRefreshEnded(_)
+        | Event::ImageVersionDefined(_)
         | Event::VfProfileDefined(_)
         | Event::VmHostDevicesBooked(_)
         | Event::LeaderChanged(_)
@@ -466,6 +474,10 @@ fn mask_replica(replica: &mut Replica) {
 
 fn mask(documents: Vec<(GuestDocument, &mut String)>) {
     documents.into_iter().for_each(|(_, text)| GuestSecret::MASK.clone_into(text));
+}
+
+fn clear_urls(settings: &mut statemachine::storage::ImageSourceSettings) {
+    clear(settings.checksum_url.iter_mut().chain([&mut settings.url]).map(|url| &mut url.sealed));
 }
 
 fn clear_fence_devices(devices: &mut [FenceDevice]) {

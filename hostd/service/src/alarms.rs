@@ -83,6 +83,7 @@ fn check(host: &Host) -> Vec<Message> {
     alarms.extend(protection::alarms(member, &fold.state, &voters));
     alarms.extend(host.checks.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(host.storage.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
+    alarms.extend(crate::image_refresh::alarms(&fold.state).take(GUESTS_SHOWN));
     alarms.extend(crate::backup::report::alarms(&fold.state, member.now_ms()).into_iter().take(GUESTS_SHOWN));
     alarms.extend(backup_report::alarms(&fold.state, member.now_ms()).into_iter().take(GUESTS_SHOWN));
     alarms.extend(network_alarms::of(&fold.state, host.networks.warnings()));

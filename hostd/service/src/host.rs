@@ -202,11 +202,13 @@ impl Host {
         let sign_ins = SignIns::default();
         driver.spawn(sign_ins.audit.clone().task(member.clone()));
         driver.spawn(recheck::task(member.clone(), Duration::from_secs(config.ldap_recheck_s)));
+        let import_runs = ImportRuns::new(&config.run_dir);
+        driver.spawn(crate::image_refresh::task(member.clone(), config.socket_path(), import_runs.directory.clone()));
         Ok(Host {
             events,
             rows: RowSubscription::default(),
             alarm_times: Default::default(),
-            import_runs: ImportRuns::new(&config.run_dir),
+            import_runs,
             health: Default::default(),
             task_log: tokio::sync::Mutex::default(),
             webhooks,

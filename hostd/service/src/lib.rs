@@ -23,6 +23,7 @@ mod capability_report;
 mod fence_results;
 mod history_alarm;
 pub mod host;
+mod image_refresh;
 mod memory_report;
 mod network_alarms;
 pub mod operations;

@@ -144,6 +144,7 @@ fn set_background_tasks(metrics: &Metrics, host: &Host) {
 }
 
 fn set_storage(metrics: &Metrics, host: &Host, state: &State) {
+    crate::image_refresh::set_metrics(metrics, state);
     metrics.storage_probe_seconds.reset();
     metrics.storage_bytes.reset();
     metrics.storage_paths.reset();

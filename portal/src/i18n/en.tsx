@@ -29,6 +29,7 @@ import { usersInEnglish } from "./users-en.ts";
 import { objectsInEnglish } from "./objects-en.ts";
 import { projectsInEnglish } from "./projects-en.ts";
 import { hostDevicesInEnglish } from "./host-devices-en.ts";
+import { imageSourcesInEnglish } from "./image-sources-en.ts";
 import { directLunsInEnglish } from "./luns-en.ts";
 import { inventoryInEnglish } from "./inventory-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
@@ -408,6 +409,7 @@ export const en = {
   projects: projectsInEnglish,
   hostDevices: hostDevicesInEnglish,
   directLuns: directLunsInEnglish,
+  imageSources: imageSourcesInEnglish,
   inventory: inventoryInEnglish,
   transfer: transferInEnglish,
   domains: domainsInEnglish,

@@ -530,6 +530,13 @@ export const eventsInKorean: Record<string, Sentence> = {
   DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,
   LunDefined: ({ text, isNew }) => `${text("definition.name")} LUN ${saved(isNew)}`,
   LunRemoved: ({ text }) => `${text("name")} LUN 삭제`,
+  ImageSourceDefined: ({ text, isNew }) => `${text("name")} 이미지 소스 ${saved(isNew)}`,
+  ImageSourceRemoved: ({ text }) => `${text("name")} 이미지 소스 삭제`,
+  ImageRefreshRequested: ({ text }) => `${text("name")} 이미지 갱신 요청`,
+  ImageRefreshStarted: ({ text }) => `${text("name")} 이미지 갱신 시작`,
+  ImageRefreshEnded: ({ text }) =>
+    `${text("name")} 이미지 갱신 ${text("failure") ? "실패" : text("version") ? `완료(버전 ${text("version")})` : "완료(변경 없음)"}${because(text("failure"))}`,
+  ImageVersionDefined: ({ text }) => `${text("version.source")} 이미지의 버전 ${text("version.number")} 등록`,
   DomainObserved: ({ host, text }) => (
     <>
       {host} 호스트에서 {text("name")} 스토리지 도메인 접근 {text("trouble") ? "불가" : "가능"}

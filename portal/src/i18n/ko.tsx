@@ -31,6 +31,7 @@ import { usersInKorean } from "./users-ko.ts";
 import { objectsInKorean } from "./objects-ko.ts";
 import { projectsInKorean } from "./projects-ko.ts";
 import { hostDevicesInKorean } from "./host-devices-ko.ts";
+import { imageSourcesInKorean } from "./image-sources-ko.ts";
 import { directLunsInKorean } from "./luns-ko.ts";
 import { inventoryInKorean } from "./inventory-ko.ts";
 import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
@@ -370,6 +371,7 @@ export const ko: Catalog = {
   projects: projectsInKorean,
   hostDevices: hostDevicesInKorean,
   directLuns: directLunsInKorean,
+  imageSources: imageSourcesInKorean,
   inventory: inventoryInKorean,
   transfer: transferInKorean,
   domains: domainsInKorean,

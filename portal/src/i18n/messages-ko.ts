@@ -160,6 +160,8 @@ export const messagesInKorean: MessageCatalog = {
     `${vm} 가상 머신은 SPM이 이전 호스트의 리스를 취소한 뒤에 시작됩니다. SPM을 복구하거나 펜싱하십시오: \`quorate spm\``,
   "jobs-wait-for-host": ({ host }) =>
     `스토리지 작업이 응답하지 않는 ${host} 호스트를 기다립니다. 호스트를 복구하거나, 전원이 꺼져 있으면 펜싱하십시오: \`quorate host fence ${host} --confirm-off\``,
+  "image-refresh-fails": ({ image, why }) =>
+    `${image} 이미지를 갱신할 수 없습니다${detail(why)}. 기존 버전은 그대로입니다: \`quorate image-source refresh ${image}\``,
   "disk-merge-fails": ({ disk, why }) => `${disk} 디스크의 레이어를 병합할 수 없습니다${detail(why)}. 15분마다 다시 시도합니다.`,
   "disk-split": ({ disk, domains }) =>
     `이동이 끝나지 않아 ${disk} 디스크의 레이어가 여러 스토리지 도메인(${domains})에 있습니다: \`quorate disk move ${disk} DOMAIN\``,

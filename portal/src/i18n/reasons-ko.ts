@@ -681,6 +681,10 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
     "{domain} 스토리지 도메인이 같은 대상과 포털을 다른 CHAP 설정으로 사용합니다. 같은 사용자를 지정하십시오",
   "chap-user-differs-from-lun":
     "LUN {lun}: 같은 대상과 포털을 다른 CHAP 설정으로 사용합니다. 같은 사용자를 지정하거나 그 LUN을 변경하십시오",
+  "image-not-attachable": "이미지 소스의 버전입니다. 복사본을 만들어 연결하십시오; `quorate disk copy`",
+  "image-schedule-invalid": "간격은 1분 이상이어야 하며 보관할 버전은 최소 1개, 최대 {max}개입니다",
+  "image-source-missing": "존재하지 않습니다; `quorate image-source list`",
+  "image-type-changed": "이전 버전과 새 버전 중 하나만 ISO 이미지입니다. URL을 확인하거나 디스크 이름을 변경하십시오",
   "lun-chap-incomplete": "사용자와 암호가 모두 필요합니다. 둘 다 지정하거나 둘 다 생략하십시오",
   "lun-id-in-use": "다른 디스크나 LUN이 사용하는 ID입니다. 다른 ID를 지정하거나 생략하십시오",
   "lun-in-use": "{vm} 가상 머신에 연결되어 있습니다. 먼저 분리하십시오",

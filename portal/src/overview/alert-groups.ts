@@ -89,6 +89,7 @@ const LIST_PAGES = [
   [/^(api-address-|inbound-)/, "inbound", "/inbound-access"],
   [/^(single-voter|no-leader|vm-waits-for-spm)/, "hosts", "/hosts"],
   [/^(disk-merge-|disk-split|storage-volume-)/, "disks", "/disks"],
+  [/^image-refresh-/, "disks", "/images"],
   [/^pool-/, "pools", "/pools"],
   [/^mac-pool-/, "networks", "/networks"],
   [/^dangling-/, "events", "/events"],

@@ -10,6 +10,7 @@ import { DialogButton } from "../storage/dialogs.tsx";
 import { CreateDisk } from "../storage/disk-dialogs.tsx";
 import { DiskTable } from "../storage/disks.tsx";
 import { DomainTable } from "../storage/domains.tsx";
+import { ImageSourceTable } from "../storage/image-sources.tsx";
 import { Jobs } from "../storage/jobs.tsx";
 import { LunTable } from "../storage/luns.tsx";
 import { CreateDomainDialog, ImportDomainDialog } from "../storage/new-domain.tsx";
@@ -73,7 +74,7 @@ export function DisksPage() {
 
 export function ImagesPage() {
   const catalog = useCatalog();
-  const may = useMayManage();
+  const [may, seesSite] = [useMayManage(), useSeesSite()];
   const upload = <DialogButton variant="primary" may={may} text={catalog.storage.upload} dialog={(props) => <UploadDialog {...props} />} />;
   return (
     <PageWithJobs title={catalog.objects.images} actions={upload}>
@@ -83,6 +84,7 @@ export function ImagesPage() {
       <Section title={catalog.objects.diskImages}>
         <DiskTable kind="image" />
       </Section>
+      {seesSite && <ImageSourceTable />}
     </PageWithJobs>
   );
 }

@@ -9,8 +9,9 @@ use crate::ids::{Epoch, HostId, Seq, VmId};
 use crate::state::Sealed;
 use crate::storage::reservation::RegistrationStatus;
 use crate::storage::{
-    Allocation, BlockLayout, DiskId, DomainId, DomainPhase, DomainPlace, DomainRecord, Image, JobId, Outcome,
-    OverwriteMode, Progress, SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool, VolumeId,
+    Allocation, BlockLayout, DiskId, DomainId, DomainPhase, DomainPlace, DomainRecord, Image, ImageRefreshOutcome,
+    JobId, Outcome, OverwriteMode, Progress, SealedUrl, SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool,
+    VolumeId,
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -198,6 +199,49 @@ pub enum StorageCommand {
     DiskSparsify {
         disk: DiskId,
     },
+    /// Without `domain`, that of a new disk. Level 13.
+    ImageSourceCreate {
+        name: String,
+        url: SealedUrl,
+        checksum_url: Option<SealedUrl>,
+        domain: Option<DomainId>,
+        schedule: SnapshotSchedule,
+    },
+    /// Level 13.
+    ImageSourceChange {
+        name: String,
+        change: ImageSourceChange,
+    },
+    /// Keeps the versions as ordinary disks. Level 13.
+    ImageSourceRemove {
+        name: String,
+    },
+    /// Level 13.
+    ImageRefreshRequest {
+        name: String,
+    },
+    /// Supersedes a refresh that has not ended. Level 13.
+    ImageRefreshStart {
+        name: String,
+    },
+    /// Ends the refresh that stages `disk`, and deletes the versions that are no longer needed. Level 13.
+    ImageRefreshEnd {
+        name: String,
+        disk: DiskId,
+        outcome: ImageRefreshOutcome,
+    },
+}
+
+/// `None` leaves a field unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageSourceChange {
+    pub url: Option<SealedUrl>,
+    pub checksum_url: Option<SealedUrl>,
+    pub remove_checksum_url: bool,
+    /// For later versions.
+    pub domain: Option<DomainId>,
+    pub every_minutes: Option<u32>,
+    pub keep: Option<u8>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

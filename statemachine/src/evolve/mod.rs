@@ -10,6 +10,7 @@ mod drill;
 mod host;
 mod host_device;
 mod host_network;
+mod image_source;
 mod inbound;
 mod inventory;
 mod migration;
@@ -173,6 +174,16 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::DeviceMappingRemoved(e) => drop(state.device_mappings.remove(&e.name)),
         Event::LunDefined(e) => state.luns.insert(e.lun, e.definition.clone()),
         Event::LunRemoved(e) => drop(state.luns.remove(&e.lun)),
+        Event::ImageSourceDefined(e) => image_source::defined(state, e),
+        Event::ImageSourceRemoved(e) => image_source::removed(state, &e.name),
+        Event::ImageRefreshRequested(e) => image_source::update(state, &e.name, |it| it.is_requested = true),
+        Event::ImageRefreshStarted(e) => {
+            image_source::update(state, &e.name, |it| (it.is_requested, it.staged) = (false, Some(e.disk)))
+        }
+        Event::ImageRefreshEnded(e) => image_source::update(state, &e.name, |it| {
+            (it.staged, it.checked_ms, it.failure) = (None, Some(at.at_ms), e.failure.clone());
+        }),
+        Event::ImageVersionDefined(e) => state.image_versions.insert(e.disk, e.version.clone()),
         Event::VfProfileDefined(e) => host_device::vf_profile_defined(state, e),
         Event::VmHostDevicesBooked(e) => host_device::booked(state, e),
         Event::VmPermitReleased(e) => vm::permit_released(state, e),

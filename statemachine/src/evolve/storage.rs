@@ -72,6 +72,10 @@ pub(super) fn update_facts(state: &mut State, domain: DomainId, change: impl FnO
 pub(super) fn disk_defined(state: &mut State, e: &event::DiskDefined) {
     if let Some(before) = state.disks.get(&e.disk) {
         state.disk_names.remove(&before.name);
+        // Renaming a version is how a user keeps it.
+        if before.name != e.definition.name {
+            state.image_versions.remove(&e.disk);
+        }
     }
     state.disk_names.insert(e.definition.name.clone(), e.disk);
     let has_changed = state.disks.get(&e.disk) != Some(&e.definition);

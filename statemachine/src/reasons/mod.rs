@@ -30,6 +30,7 @@ mod backup;
 mod ceph;
 mod host;
 mod host_device;
+mod image_source;
 mod lun;
 mod network;
 mod network_paths;
@@ -52,6 +53,7 @@ pub use self::backup::*;
 pub use self::ceph::*;
 pub use self::host::*;
 pub use self::host_device::*;
+pub use self::image_source::*;
 pub use self::lun::*;
 pub use self::network::*;
 pub use self::network_paths::*;
@@ -98,6 +100,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         ceph::TABLE,
         host::TABLE,
         host_device::TABLE,
+        image_source::TABLE,
         lun::TABLE,
         network::TABLE,
         network_paths::TABLE,

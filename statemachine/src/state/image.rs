@@ -441,4 +441,9 @@ maps! {
         [cascade Domain(|(domain, _), _| domain), cascade Host(|(_, host), _| host)];
     /// Level 13.
     Lun: luns as "lun", DiskId => crate::storage::RegisteredLun [];
+    /// By name. Level 13.
+    ImageSource: image_sources as "image_source", String => crate::storage::ImageSource
+        [cascade Domain(|_, it| &it.settings.domain)];
+    /// Level 13.
+    ImageVersion: image_versions as "image_version", DiskId => crate::storage::ImageVersion [cascade Disk];
 }

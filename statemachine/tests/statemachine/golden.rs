@@ -587,6 +587,7 @@ fn samples() -> Vec<Event> {
     .chain(world::host_devices::events(vm))
     .chain(world::vm_imports::events(vm))
     .chain(world::luns::events())
+    .chain(world::image_sources::events())
     .chain([Event::from(HostCapabilitiesReported {
         host,
         capabilities: vec![crate::host_capability_rules::missing("landlock")],

@@ -185,6 +185,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         world::host_devices::events(Default::default()),
         world::vm_imports::events(Default::default()),
         world::luns::events(),
+        world::image_sources::events(),
     ]
     .concat();
     let storage: Vec<_> = storage.iter().map(statemachine::Event::kind).collect();

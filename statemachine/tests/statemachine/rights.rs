@@ -305,6 +305,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     .chain(world::host_devices::commands(host, boot))
     .chain(world::vm_imports::commands(vm))
     .chain(world::luns::commands())
+    .chain(world::image_sources::commands())
     .chain(world::backup::commands(host, vm).into_iter().map(Command::from))
     .collect()
 }

@@ -862,6 +862,8 @@ def storage(g: Guide) -> None:
     g.write("debian-13.raw.xz", compressed)
     g.run("disk upload https", swap={"HEX": hashlib.sha512(compressed).hexdigest()})
     g.run("vm create web1", swap={"HEX": hashlib.sha256((g.dir / "debian-13.qcow2").read_bytes()).hexdigest()})
+    for example in ("image-source create", "vm create web2", "image-source refresh"):
+        g.parse(example, "the leader trusts only the system's CAs; the CLI tests refresh an image over http")
 
     g.bootable_vm("db1")
     g.sh("quorate snapshot create db1 monday")

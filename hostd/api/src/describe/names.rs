@@ -55,6 +55,7 @@ fn naming(kind: &str) -> Option<(&'static str, &'static str, Option<&'static str
         "InstanceTypeDefined" | "InstanceTypeRemoved" => ("instance_type", "name", name),
         "DeviceMappingDefined" | "DeviceMappingRemoved" => ("device_mapping", "name", name),
         "LunDefined" | "LunRemoved" => ("lun", "lun", Some("definition.name")),
+        "ImageSourceDefined" | "ImageSourceRemoved" => ("image_source", "name", name),
         "PoolDefined" | "PoolRemoved" => ("pool", "name", name),
         "RepositoryDefined" | "RepositoryRemoved" => ("repository", "name", name),
         "BackupScheduleDefined" | "BackupScheduleRemoved" => ("backup_schedule", "name", name),
@@ -102,6 +103,7 @@ impl NameHistory {
         state.instance_types.iter().for_each(|(name, _)| add("instance_type", name, name));
         state.device_mappings.iter().for_each(|(name, _)| add("device_mapping", name, name));
         state.luns.iter().for_each(|(id, it)| add("lun", id, &it.name));
+        state.image_sources.iter().for_each(|(name, _)| add("image_source", name, name));
         state.pools.iter().for_each(|(name, _)| add("pool", name, name));
         state.repositories.iter().for_each(|(name, _)| add("repository", name, name));
         state.backup_schedules.iter().for_each(|(name, _)| add("backup_schedule", name, name));

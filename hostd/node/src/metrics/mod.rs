@@ -81,6 +81,7 @@ metrics! {
     standby_vms: IntGaugeVec["state"] = "quorate_standby_vms", "Replicated VMs by their state on this site.";
     vm_imports: IntGaugeVec["phase"] = "quorate_vm_imports", "VMs with an import record, by its phase.";
     storage_probe_seconds: GaugeVec["domain"] = "quorate_storage_probe_seconds", "Duration of this host's last probe read of a storage domain.";
+    image_refresh_failed: IntGaugeVec["source"] = "quorate_image_refresh_failed", "1 if the last refresh of an image source has failed.";
     storage_bytes: IntGaugeVec["domain", "kind"] = "quorate_storage_bytes", "Size and free space of a storage domain.";
     storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the most degraded LUN of a block domain.";
     storage_registered: IntGaugeVec["domain"] = "quorate_storage_registered", "1 if this host's key is on all LUNs of a block domain that uses reservations, and they are reserved.";

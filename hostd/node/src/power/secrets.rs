@@ -147,6 +147,7 @@ const NO_HOST: HostId = HostId(0);
 pub const WEBHOOK: &str = "webhook";
 pub const DOMAIN: &str = "domain";
 pub const LUN: &str = "lun";
+pub const IMAGE_URL: &str = "image-url";
 pub const DIRECTORY: &str = "directory";
 pub const TOTP: &str = "totp";
 pub const CERTIFICATE: &str = "certificate";

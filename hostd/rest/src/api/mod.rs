@@ -33,6 +33,7 @@ mod guests;
 mod host_devices;
 mod host_networks;
 mod hosts;
+mod image_sources;
 mod inbound;
 mod instance_types;
 mod jobs;
@@ -177,6 +178,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         instance_types::ROUTES,
         host_devices::ROUTES,
         luns::ROUTES,
+        image_sources::ROUTES,
         backups::ROUTES,
         drills::ROUTES,
         repositories::ROUTES,

@@ -42,6 +42,7 @@ pub mod host_devices;
 pub mod host_networks;
 pub mod hosts;
 mod image_check;
+pub mod image_sources;
 mod import_notes;
 pub mod inbound;
 pub mod instance_types;

@@ -186,7 +186,7 @@ async fn run(writer: &Writer, mut arguments: Vec<OsString>, file: &Path, shown: 
 }
 
 /// The error is a JSON document after the warnings, of which only the advice on MAC addresses belongs to it.
-fn error_in(stderr: &str) -> String {
+pub(crate) fn error_in(stderr: &str) -> String {
     let (warnings, document) = stderr.split_at(stderr.rfind("\n{").unwrap_or(0));
     let document: serde_json::Value = serde_json::from_str(document).unwrap_or_default();
     match document["error"].as_str() {

@@ -140,6 +140,7 @@ fn infrastructure(state: &State) -> Commands {
         (name, _) in instance_types => "Inventory.InstanceTypeRemove" {"name": name};
         (name, _) in device_mappings => "HostDevice.DeleteMapping" {"name": name};
         (lun, _) in luns => "Lun.Delete" {"lun": lun};
+        (name, _) in image_sources => "Storage.ImageSourceRemove" {"name": name};
         (name, _) in webhooks => "WebhookRemove" {"name": name};
         _ in api_addresses => "Inbound.ApiSet" {};
         _ in site_certificates => "Auth.CertificateRemove" null;

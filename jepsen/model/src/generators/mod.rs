@@ -5,6 +5,7 @@ mod backups;
 mod draw;
 mod host_devices;
 mod hosts;
+mod image_sources;
 mod luns;
 mod networks;
 mod projects;
@@ -70,6 +71,7 @@ pub const AREAS: &[&[Generator]] = &[
     access::GENERATORS,
     projects::GENERATORS,
     host_devices::GENERATORS,
+    image_sources::GENERATORS,
     luns::GENERATORS,
     vm_imports::GENERATORS,
 ];

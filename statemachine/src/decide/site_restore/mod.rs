@@ -44,6 +44,7 @@ const REVOCATIONS: &[Revocation] = &[
     credentials::revoked_roles,
     credentials::revoked_users,
     credentials::external_services,
+    image_sources,
     credentials::directory_identities,
     credentials::site_certificate,
     guest_access::isolated_clusters,
@@ -158,6 +159,7 @@ const _: fn(&State) = |state| {
         group_schedules: _, extended_rules: _, address_sets: _, overlay_options: _, profile_options: _,
         vm_imports: _, further_addresses: _,
         luns: _,
+        image_sources: _,
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,
@@ -176,7 +178,7 @@ const _: fn(&State) = |state| {
         floating_ips: _, api_addresses: _, quotas: _, vm_metadata: _, vm_times: _, reboots: _, memory_policies: _,
         explicit_guarantees: _, instance_types: _, topologies: _, pinnings: _, repository_health: _, backup_tasks: _,
         ended_backup_tasks: _, protections: _, backup_volumes: _, drills: _, last_drills: _, site_backups: _,
-        disk_overwrites: _,
+        disk_overwrites: _, image_versions: _,
         lost_template_domains: _, recreated_disks: _, copy_statuses: _, backup_task_options: _,
         object_protections: _, backup_groups: _, unplanned_failovers: _, unreadable_repositories: _,
         failover_settings: _, failover_confirmations: _, domain_reservations: _, registrations: _,
@@ -231,6 +233,18 @@ fn longer_retention(one: BackupRetention, other: BackupRetention) -> BackupReten
         monthly: one.monthly.max(other.monthly),
         yearly: one.yearly.max(other.yearly),
     }
+}
+
+/// A former URL may no longer be trusted.
+fn image_sources(state: &State, newest: &State) -> Vec<Event> {
+    let revoke = |(name, known): (&String, &crate::storage::ImageSource)| -> Option<Event> {
+        let Some(later) = newest.image_sources.get(name) else {
+            return Some(crate::event::ImageSourceRemoved { name: name.clone() }.into());
+        };
+        let settings = crate::storage::ImageSourceSettings { domain: known.settings.domain, ..later.settings.clone() };
+        (settings != known.settings).then(|| crate::event::ImageSourceDefined { name: name.clone(), settings }.into())
+    };
+    state.image_sources.iter().filter_map(revoke).collect()
 }
 
 /// The arrays do not go back in time, so a former target or CHAP password must not return.

@@ -39,6 +39,11 @@ pub(in crate::decide) fn resolve_disks(
         let id = found(state.find_disk(typed), EntityKind::Disk, typed)?;
         let retyped = uploaded.as_ref().filter(|it| it.disk == id).map(|it| &it.definition);
         check_content(found(retyped.or(state.disks.get(&id)), EntityKind::Disk, typed)?, content)?;
+        // A guest would change the image of later VMs, and a refresh would delete what it wrote.
+        if content != DiskContent::Iso && state.is_refreshed_image(id) {
+            let name = state.disks.get(&id).map_or(typed, |disk| disk.name.as_str());
+            return Err(state_error(EntityKind::Disk, name, reasons::IMAGE_NOT_ATTACHABLE));
+        }
         // The adopting VM lists the disk only when its job ends, so `check_exclusive` cannot see that use yet.
         let is_empty = state.disks.get(&id).is_some_and(|disk| disk.top.is_none());
         if is_empty && state.job_of_disk(id).is_some_and(|(_, job)| job.kind == JobKind::Adopt) {

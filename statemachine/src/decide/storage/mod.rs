@@ -15,6 +15,7 @@ mod disk_id;
 mod domain;
 mod draft;
 mod generation;
+mod image_source;
 mod import;
 mod import_snapshots;
 mod job;
@@ -98,6 +99,15 @@ command_table! {
     DiskOverwriteCommit { job }: level 12, role Admin, scope owner() => overwrite::commit(draft, *job);
     DiskMerge { disk }: level 11, role Leader => disk::merge(draft, *disk);
     DiskAdopt { vm, domain }: level 11, role Admin => disk::adopt(draft, *vm, *domain);
+
+    // Only a site admin may make a host open a URL.
+    ImageSourceCreate { name, url, checksum_url, domain, schedule }: level 13, role Admin
+        => image_source::create(draft, name, url, checksum_url.as_ref(), *domain, *schedule);
+    ImageSourceChange { name, change }: level 13, role Admin => image_source::change(draft, name, change);
+    ImageSourceRemove { name }: level 13, role Admin => image_source::remove(draft, name);
+    ImageRefreshRequest { name }: level 13, role Admin => image_source::request(draft, name);
+    ImageRefreshStart { name }: level 13, role Leader => image_source::start(draft, name);
+    ImageRefreshEnd { name, disk, outcome }: level 13, role Leader => image_source::end(draft, name, *disk, outcome);
 
     SnapshotCreate { vm, name, note, memory }:
         level 11, role AdminOrLeader, permission VmSnapshot, scope lasting_change(*vm)

@@ -58,6 +58,8 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::FurtherAddresses", "Event::FurtherAddressesChanged"),
     ("StateEntry::VmImport", "Event::VmImportChanged"),
     ("StateEntry::Lun", "Event::LunDefined"),
+    ("StateEntry::ImageSource", "Event::ImageSourceDefined"),
+    ("StateEntry::ImageVersion", "Event::ImageVersionDefined"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

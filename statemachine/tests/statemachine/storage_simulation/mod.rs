@@ -5,6 +5,7 @@
 //! expects. `QUORATE_SEEDS` sets the number of runs.
 
 mod ceph;
+mod image_sources;
 mod luns;
 mod medium;
 mod migration;

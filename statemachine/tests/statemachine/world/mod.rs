@@ -6,6 +6,8 @@ mod devices;
 #[allow(dead_code, reason = "samples for the golden files")]
 pub mod host_devices;
 #[allow(dead_code, reason = "samples for the golden files")]
+pub mod image_sources;
+#[allow(dead_code, reason = "samples for the golden files")]
 pub mod luns;
 #[allow(dead_code, reason = "samples for the golden files")]
 pub mod network_paths;

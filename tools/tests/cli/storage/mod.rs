@@ -10,6 +10,7 @@ mod formats;
 mod generation_id;
 pub mod guests;
 mod identity;
+mod image_sources;
 mod images;
 mod imports;
 mod leases;

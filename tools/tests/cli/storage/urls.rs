@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use crate::site::{Host, TestDir};
 
 /// Serves the files of `root` until the process ends. Returns its address.
-fn serve(root: PathBuf) -> String {
+pub(super) fn serve(root: PathBuf) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {

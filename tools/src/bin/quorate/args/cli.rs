@@ -165,6 +165,9 @@ pub enum Command {
     /// Manage direct LUNs, which VMs use as whole disks
     #[command(subcommand)]
     Lun(super::LunCommand),
+    /// Manage images that are refreshed from a URL on a schedule
+    #[command(subcommand)]
+    ImageSource(super::ImageSourceCommand),
     /// Control automatic fencing and failover
     #[command(subcommand)]
     Fencing(FencingCommand),

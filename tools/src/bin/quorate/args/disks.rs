@@ -34,7 +34,7 @@ pub struct Checksum {
 
 impl Checksum {
     /// Without a prefix, the length determines the algorithm.
-    pub(super) fn parse(text: &str) -> Result<Checksum, String> {
+    pub fn parse(text: &str) -> Result<Checksum, String> {
         let text = text.trim().to_ascii_lowercase();
         let (prefix, hex) = text.split_once(':').unwrap_or(("", &text));
         let (name, algorithm) = match (prefix, hex.trim().len()) {

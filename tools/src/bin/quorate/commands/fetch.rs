@@ -1,5 +1,5 @@
 //! Downloads an image from an http(s) URL into a temporary file. The CLI does this, so hosts need no access to the
-//! internet, and a URL cannot reach anything that the user could not.
+//! internet, and a URL cannot reach anything that the user could not. Only an image source makes a host run this.
 
 use std::error::Error;
 use std::fs::File;
@@ -22,6 +22,7 @@ use crate::output;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const REDIRECTS_MAX: usize = 10;
+const TEXT_MAX_BYTES: usize = 4 << 20;
 
 pub fn is_url(source: &Path) -> bool {
     source.to_string_lossy().contains("://") && !source.exists()
@@ -49,9 +50,7 @@ pub async fn fetch(context: &Context, source: &Path, expected: Option<&Checksum>
 
 async fn download(context: &Context, url: Url, expected: Option<&Checksum>) -> Result<File, String> {
     let mut response = get(&url, url.scheme() == "https" && expected.is_none()).await?;
-    if response.status() != reqwest::StatusCode::OK {
-        return Err(format!("the server returned {}; check the URL and its credentials", response.status()));
-    }
+    check_status(&response)?;
     let unwritable = |why| unpack::in_directory(why).to_string();
     let file = tempfile::tempfile_in(unpack::directory()).map_err(unwritable)?;
     let bar = job::bar(context, "download".to_owned(), response.content_length().unwrap_or(0));
@@ -77,6 +76,26 @@ async fn download(context: &Context, url: Url, expected: Option<&Checksum>) -> R
     bar.finish_and_clear();
     expected.zip(digest).map_or(Ok(()), |(expected, digest)| checksum::verify(expected, &checksum::hex(digest)))?;
     file.set_len(offset).map(|()| file).map_err(unwritable)
+}
+
+/// Downloads a small file. Nothing verifies it, so https is never redirected to http.
+pub async fn text(url: &Url) -> Result<String, String> {
+    let (mut response, mut bytes) = (get(url, url.scheme() == "https").await?, Vec::new());
+    check_status(&response)?;
+    while let Some(chunk) = response.chunk().await.map_err(cause)? {
+        bytes.extend_from_slice(&chunk);
+        if bytes.len() > TEXT_MAX_BYTES {
+            return Err(format!("it is larger than {} MiB; check the URL", TEXT_MAX_BYTES >> 20));
+        }
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn check_status(response: &reqwest::Response) -> Result<(), String> {
+    match response.status() {
+        reqwest::StatusCode::OK => Ok(()),
+        status => Err(format!("the server returned {status}; check the URL and its credentials")),
+    }
 }
 
 /// Follows redirects itself: reqwest sends the credentials again if the second server redirects to itself.

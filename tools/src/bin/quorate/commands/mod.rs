@@ -40,6 +40,8 @@ mod host_device;
 mod host_network;
 mod host_setup;
 mod image_format;
+mod image_refresh;
+mod image_source;
 mod import;
 mod inbound;
 mod instance_type;
@@ -243,6 +245,7 @@ fn supports_dry_run(command: &Command) -> bool {
             | Command::InstanceType(_)
             | Command::DeviceMapping(_)
             | Command::Lun(_)
+            | Command::ImageSource(_)
             | Command::CustomRole(_)
             | Command::SecurityGroup(_)
             | Command::Backup(_)
@@ -309,6 +312,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::InstanceType(command) => instance_type::run(context, command).await,
         Command::DeviceMapping(command) => host_device::mapping(context, command).await,
         Command::Lun(command) => lun::run(context, command).await,
+        Command::ImageSource(command) => image_source::run(context, command).await,
         Command::Directory(command) => users::directory(context, command).await,
         Command::Site(command) => site::run(context, command).await,
         Command::Fencing(command) => power::run(context, command).await,

@@ -115,6 +115,11 @@ impl ImageFile {
         self.range.end - self.range.start
     }
 
+    /// Of the unpacked image.
+    pub fn sha256(&self) -> Result<String, Failure> {
+        self.checksum(&digest::SHA256, 0..self.bytes(), ProgressBar::hidden())
+    }
+
     /// Without the extension of a compressor.
     fn original_name(&self) -> PathBuf {
         if self.is_decompressed { self.path.with_extension("") } else { self.path.clone() }

@@ -13,6 +13,7 @@ mod guest;
 mod host_devices;
 mod host_networks;
 mod hosts;
+mod image_sources;
 mod inbound;
 mod inventory;
 mod load;

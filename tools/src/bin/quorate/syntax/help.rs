@@ -14,7 +14,7 @@ pub(super) const SCREEN_COLUMNS: usize = 100;
 /// A command, one of its topics, and the subcommands of that topic.
 pub(super) const TOPICS: [(&str, &str, &str); 14] = [
     ("", "VM", "vm snapshot template pool instance-type affinity guest import"),
-    ("", "Storage", "storage disk lun"),
+    ("", "Storage", "storage disk lun image-source"),
     ("", "Backup", "backup standby"),
     ("", "Network", "network security-group"),
     ("", "Host", "host cluster data-center device-mapping fence-device simulate"),

@@ -1,0 +1,54 @@
+//! Samples of the commands and events of image sources.
+
+use statemachine::Event;
+use statemachine::command::{Command, ImageSourceChange, StorageCommand};
+use statemachine::event::{
+    ImageRefreshEnded, ImageRefreshRequested, ImageRefreshStarted, ImageSourceDefined, ImageSourceRemoved,
+    ImageVersionDefined,
+};
+use statemachine::state::Sealed;
+use statemachine::storage::{
+    DiskId, DomainId, ImageRefreshOutcome, ImageSourceSettings, ImageVersion, SealedUrl, SnapshotSchedule,
+};
+use uuid::Uuid;
+
+const DISK: DiskId = DiskId(Uuid::from_u128(0x500));
+const SCHEDULE: SnapshotSchedule = SnapshotSchedule { every_minutes: 1440, keep: 1 };
+
+pub fn name() -> String {
+    "debian".to_owned()
+}
+
+pub fn url(file: &str) -> SealedUrl {
+    SealedUrl { shown: format!("https://images.invalid/{file}"), sealed: Sealed(vec![1, 2, 3]) }
+}
+
+pub fn create(name: String, domain: Option<DomainId>) -> StorageCommand {
+    StorageCommand::ImageSourceCreate { name, url: url("debian.qcow2"), checksum_url: None, domain, schedule: SCHEDULE }
+}
+
+pub fn commands() -> Vec<Command> {
+    let commands = [
+        create(name(), None),
+        StorageCommand::ImageSourceChange { name: name(), change: ImageSourceChange::default() },
+        StorageCommand::ImageSourceRemove { name: name() },
+        StorageCommand::ImageRefreshRequest { name: name() },
+        StorageCommand::ImageRefreshStart { name: name() },
+        StorageCommand::ImageRefreshEnd { name: name(), disk: DISK, outcome: ImageRefreshOutcome::Unchanged },
+    ];
+    commands.map(Command::from).into()
+}
+
+pub fn events() -> Vec<Event> {
+    let (checksum_url, domain) = (Some(url("SHA512SUMS")), DomainId(Uuid::from_u128(1)));
+    let settings = ImageSourceSettings { url: url("debian.qcow2"), checksum_url, domain, schedule: SCHEDULE };
+    let version = ImageVersion { source: name(), number: 2, checksum: "sha256:00".to_owned() };
+    vec![
+        ImageSourceDefined { name: name(), settings }.into(),
+        ImageSourceRemoved { name: name() }.into(),
+        ImageRefreshRequested { name: name() }.into(),
+        ImageRefreshStarted { name: name(), disk: DISK }.into(),
+        ImageRefreshEnded { name: name(), version: Some(2), failure: None }.into(),
+        ImageVersionDefined { disk: DISK, version }.into(),
+    ]
+}
