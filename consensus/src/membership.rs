@@ -587,6 +587,20 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn power_saving_never_takes_a_voter_although_the_quorum_would_survive() {
+        let (state, mut current) = (alive(&[1, 2, 3, 4]), members(&[1, 2, 3], &[4]));
+        let hosts = Availability::new(&state, ids(&[1, 2, 3, 4]));
+        let allows = |current: &CurrentMembership, host| {
+            let command = statemachine::command::PowerSavingCommand::PowerOff { host: HostId(host) }.into();
+            let (host, outage) = quorum::Outage::of(&command).expect("a power-off is an outage");
+            hosts.check(&state, current, host, outage).is_ok()
+        };
+        assert!(allows(&current, 4) && !allows(&current, 3));
+        current.joint = Some(ids(&[1, 2, 4]));
+        assert!(!allows(&current, 4), "it is becoming a voter");
+    }
+
+    #[test]
     fn a_removed_leader_hands_over_first() {
         let current = members(&[1, 2, 3], &[4]);
         assert_eq!(plan(&alive(&[2, 3, 4]), &current), Some(MembershipStep::TransferLeader { to: HostId(2) }));

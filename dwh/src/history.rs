@@ -7,7 +7,7 @@ use hostd_api::snapshot::Entries;
 use serde::{Deserialize, Serialize};
 use statemachine::evolve::{At, evolve};
 use statemachine::state::{CpuModel, Host, NicModel, RunStrategy, Vm, common_model};
-use statemachine::view::{host_status, vm_status};
+use statemachine::view::{host_status_in, vm_status};
 use statemachine::{ClusterId, HostId, Seq, SiteId, State, VmId};
 use thiserror::Error;
 
@@ -253,10 +253,11 @@ impl Changes<'_> {
         let own = self.before.hosts.changed(&self.after.hosts);
         let described = self.before.machines.changed(&self.after.machines);
         let measured = self.before.processors.changed(&self.after.processors);
-        for id in own.chain(described).chain(measured).copied().collect::<BTreeSet<HostId>>() {
+        let switched = self.before.power_saving_hosts.changed(&self.after.power_saving_hosts);
+        for id in own.chain(described).chain(measured).chain(switched).copied().collect::<BTreeSet<HostId>>() {
             let row = |state: &State| state.hosts.get(&id).map(|host| self.host(state, id, host));
             let (before, after) = (row(self.before), row(self.after));
-            let status = |state: &State| state.hosts.get(&id).map(host_status);
+            let status = |state: &State| state.hosts.get(&id).map(|host| host_status_in(state, id, host));
             let (was, is) = (status(self.before), status(self.after));
             if before.is_none() && after.is_some() {
                 self.rows.entities.push(entity::host_row(self.site, id.0));

@@ -22,6 +22,7 @@ export const WARNING_KINDS = [
   "NetworkPathsReported",
   "AuditRecordsDropped",
   "ApiAddressFailed",
+  "HostPowerSavingFailed",
   "BackupFailed",
   "ObjectBackupFailed",
   "DrillFailed",

@@ -13,6 +13,7 @@ mod inbound;
 mod inventory;
 mod lun;
 mod network;
+mod power_saving;
 mod project;
 mod request;
 mod standby;
@@ -54,6 +55,7 @@ pub use lun::{LunChange, LunCommand};
 pub use network::{
     NetworkSettings, NicDestination, OverlayOptionsChange, PhysicalSettings, ProfileOptionsChange, ProfileSettings,
 };
+pub use power_saving::PowerSavingCommand;
 pub use project::{CreatingCommand, ProjectChange, ProjectCommand};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use standby::{SavedReplica, SiteBackupCommand, StandbyCommand};
@@ -692,6 +694,7 @@ pub enum Command {
         watchdog_timeout_ms: Option<u32>,
     },
     Lun(Box<LunCommand>),
+    PowerSaving(Box<PowerSavingCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -691,6 +691,18 @@ events! {
     504 ImageRefreshEnded level 13 { name: String, version: Option<u32>, failure: Option<String> }
     /// The disk is a version of an image source, until it is renamed.
     505 ImageVersionDefined level 13 { disk: DiskId, version: crate::storage::ImageVersion }
+    /// The settings for powering idle hosts off were changed.
+    515 ClusterPowerSavingChanged level 13 { cluster: ClusterId, settings: crate::state::PowerSavingSettings }
+    /// An idle host is put into maintenance and powered off, until it is needed again.
+    516 HostPowerSavingBegan level 13 { host: HostId }
+    /// A host that power saving powers off has stopped responding, as expected.
+    517 HostWentOffline level 13 { host: HostId }
+    /// A host that power saving has powered off is needed again.
+    518 HostWakeRequested level 13 { host: HostId, reason: crate::state::WakeReason }
+    /// Power saving could not power a host off, or the host did not return.
+    519 HostPowerSavingFailed level 13 { host: HostId, action: PowerAction }
+    /// An operator took over a host that power saving had powered off. It stays in maintenance.
+    520 HostPowerSavingEnded level 13 { host: HostId }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -838,6 +850,12 @@ impl Event {
             Event::HostWatchdogChanged(e) => vec![host(&e.host)],
             Event::FenceDevicesChanged(e) => vec![host(&e.host)],
             Event::HostPowerOrdered(e) => vec![host(&e.host), host(&e.by)],
+            Event::ClusterPowerSavingChanged(e) => vec![cluster(&e.cluster)],
+            Event::HostPowerSavingBegan(e) => vec![host(&e.host)],
+            Event::HostWentOffline(e) => vec![host(&e.host)],
+            Event::HostWakeRequested(e) => vec![host(&e.host)],
+            Event::HostPowerSavingFailed(e) => vec![host(&e.host)],
+            Event::HostPowerSavingEnded(e) => vec![host(&e.host)],
             Event::HostPowerAnswered(e) => vec![host(&e.host)],
             Event::AffinityGroupDefined(e) => vec![format!("affinity_group/{}", e.group)],
             Event::AffinityGroupRemoved(e) => vec![format!("affinity_group/{}", e.group)],

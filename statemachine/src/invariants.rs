@@ -89,6 +89,14 @@ pub fn check(state: &State) -> Vec<Violation> {
             ));
         }
     }
+    for (id, _) in state.power_saving_hosts.iter() {
+        let is_in_use = |host: &crate::state::Host| {
+            host.administrative == crate::state::AdministrativeState::Active || host.usage.vms > 0
+        };
+        if state.hosts.get(id).is_some_and(is_in_use) {
+            found.push(violation("E2", format!("host {id} is off to save power, but is active or has guests")));
+        }
+    }
     check_migrations(state, &mut found);
     check_suspensions(state, &mut found);
     check_devices(state, &mut found);

@@ -26,6 +26,7 @@
 //! - [`quota`]: the limits of projects, and their usage.
 //! - [`references`]: which object refers to which, and what deleting or moving one does.
 //! - [`planner`]: the commands that leader tasks must submit, as a function of the state.
+//! - [`power_saving`]: which idle hosts are powered off, and when they are powered on again.
 //! - [`simulation`]: simulates a host failure or maintenance with the same rules.
 //! - [`invariants`]: R2, R3, S1, S2, N1, E2 as functions, shared by tests, fuzzing and the simulation.
 //! - [`view`]: user-visible statuses, derived from the state (`Unknown` is never an event).
@@ -54,6 +55,7 @@ pub mod mutant;
 pub mod names;
 pub mod network;
 pub mod planner;
+pub mod power_saving;
 pub mod project;
 pub mod quota;
 pub mod reasons;

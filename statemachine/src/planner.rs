@@ -40,10 +40,12 @@ fn power(state: &State) -> impl Iterator<Item = Command> {
     due.map(|(host, (action, by))| Command::HostPower { host, action, by: Some(by) })
 }
 
-/// Activates the highest level that the leader and every reachable host support.
+/// Activates the highest level that the leader and every reachable host support. A host that is off to save power
+/// counts too, because it could not return otherwise.
 fn feature_level(state: &State) -> Option<Command> {
-    let present = state.hosts.values().filter(|host| host.liveness != Liveness::Unreachable);
-    let common = present.map(|host| host.facts.feature_level).min()?.min(fencing::highest_safe_level(state));
+    let present =
+        state.hosts.iter().filter(|(id, host)| host.liveness != Liveness::Unreachable || state.is_saving_power(**id));
+    let common = present.map(|(_, host)| host.facts.feature_level).min()?.min(fencing::highest_safe_level(state));
     let site = state.site.as_ref()?;
     (common > site.feature_level).then_some(Command::FeatureLevelActivate { level: common })
 }

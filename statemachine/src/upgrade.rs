@@ -30,9 +30,10 @@ fn obstacle(state: &State) -> Option<String> {
     down.map(|(_, host)| reasons::upgrade_host_offline(&host.name)).or_else(|| shortage(state))
 }
 
-/// Why the site cannot spare another host while some are already down. Any of them may be a voter.
+/// Why the site cannot spare another host while some are already down. Any of them may be a voter, except for
+/// those that are off to save power.
 pub fn shortage(state: &State) -> Option<String> {
-    let down = state.hosts.iter().filter(|(id, _)| !is_up(state, **id));
+    let down = state.hosts.iter().filter(|(id, _)| !is_up(state, **id) && !state.is_saving_power(**id));
     let down: Vec<&str> = down.map(|(_, host)| host.name.as_str()).collect();
     let voters = state.site.as_ref().map_or(Site::VOTERS, |site| site.voters);
     let voters = state.hosts.len().min(usize::from(voters));

@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 use crate::ids::{HostId, VmId};
 use crate::mutant::{self, Mutant};
 use crate::state::{
-    AdministrativeState, Desired, GuestStatus, Host, Liveness, MigrationPhase, State, SuspensionPhase, Vm,
+    AdministrativeState, Desired, GuestStatus, Host, Liveness, MigrationPhase, PowerSavingPhase, State,
+    SuspensionPhase, Vm,
 };
 
 /// The subset of oVirt's `VDSStatus` that Quorate uses.
@@ -71,6 +72,11 @@ pub fn host_status(host: &Host) -> HostStatus {
     }
 }
 
+/// Like [`host_status`], except that a host that is off to save power has not failed.
+pub fn host_status_in(state: &State, id: HostId, host: &Host) -> HostStatus {
+    if state.is_saving_power(id) { HostStatus::Maintenance } else { host_status(host) }
+}
+
 pub fn vm_status(state: &State, id: VmId, vm: &Vm) -> VmStatus {
     let suspension = state.suspensions.get(&id).map(|suspension| &suspension.phase);
     let Some(permit) = vm.permit else {
@@ -102,9 +108,11 @@ pub fn vm_status(state: &State, id: VmId, vm: &Vm) -> VmStatus {
     }
 }
 
-/// Whether the host is responding and not shutting down.
+/// Whether the host is responding, and is not shutting down or being powered off to save power.
 pub fn is_up(state: &State, id: HostId) -> bool {
-    state.hosts.get(&id).is_some_and(|host| host.liveness == Liveness::Alive) && !state.shutdowns.contains(&id)
+    state.hosts.get(&id).is_some_and(|host| host.liveness == Liveness::Alive)
+        && !state.shutdowns.contains(&id)
+        && state.power_saving_phase(id) != Some(PowerSavingPhase::Off)
 }
 
 pub fn may_be_spm(host: &Host) -> bool {

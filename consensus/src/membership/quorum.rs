@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use statemachine::command::Command;
+use statemachine::command::{Command, PowerSavingCommand};
 use statemachine::reasons;
 use statemachine::state::{PowerAction, UpgradeStep};
 use statemachine::{HostId, Rejection, State, view};
@@ -15,6 +15,8 @@ use super::{CurrentMembership, MembershipStep, Release, is_alive, release_with};
 pub(crate) enum Outage {
     Removal,
     PowerOff,
+    /// An idle host is powered off for an unlimited time.
+    PowerSaving,
     /// The other hosts connect to the new address immediately.
     AddressChange,
     /// The host returns by itself.
@@ -26,6 +28,10 @@ impl Outage {
         match *command {
             Command::HostRemove { host } => Some((host, Outage::Removal)),
             Command::HostPower { host, action: PowerAction::Off, .. } => Some((host, Outage::PowerOff)),
+            Command::PowerSaving(ref command) => match **command {
+                PowerSavingCommand::PowerOff { host } => Some((host, Outage::PowerSaving)),
+                _ => None,
+            },
             Command::HostUpgrade { host } => Some((host, Outage::Restart)),
             _ => command.address_change().map(|(host, _)| (host, Outage::AddressChange)),
         }
@@ -99,6 +105,8 @@ impl Availability {
                 Release::HandOver { voters: None, .. } | Release::NoVoter | Release::Nobody => true,
             },
             Outage::PowerOff => is_spare,
+            // The site would tolerate one failure less.
+            Outage::PowerSaving => !voters.iter().chain(current.joint.iter().flatten()).any(|voter| *voter == host),
             // A single voter reaches itself at any address.
             Outage::AddressChange => is_spare || voters.len() == 1,
             // A site with fewer than three voters could otherwise never be upgraded.

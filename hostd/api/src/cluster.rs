@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use statemachine::command::ClusterSchedulingChange;
-use statemachine::state::{Cluster, ClusterSettings, CpuModel, MemoryPolicy, MigrationPolicy, PolicyName};
+use statemachine::state::{
+    Cluster, ClusterSettings, CpuModel, MemoryPolicy, MigrationPolicy, PolicyName, PowerSavingSettings,
+};
 use statemachine::{ClusterId, State};
 use utoipa::ToSchema;
 
@@ -29,6 +31,8 @@ pub struct ClusterView {
     pub settings: ClusterSettings,
     #[serde(default)]
     pub memory: MemoryPolicy,
+    #[serde(default)]
+    pub power_saving: PowerSavingSettings,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -59,6 +63,7 @@ impl ClusterView {
             },
             settings: state.settings_of_cluster(id),
             memory: state.memory_policies.get(&id).copied().unwrap_or_default(),
+            power_saving: state.power_saving_of(id),
         }
     }
 }

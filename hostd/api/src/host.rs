@@ -10,11 +10,12 @@ use statemachine::state::{
     AdministrativeState, Capacity, Desired, FenceDevice, Host, HostMachine, HostUsage, PowerAction, PowerOrder,
     PowerOutcome, Sealed, UpgradeStep,
 };
-use statemachine::view::{HostStatus, host_status};
+use statemachine::view::{HostStatus, host_status_in};
 use statemachine::{BootId, ClusterId, DataCenterId, HostId, Seq, State, VmId};
 use utoipa::ToSchema;
 
 use crate::numa::NumaNodeView;
+use crate::power_saving::HostPowerSavingView;
 use crate::secret::SecretText;
 use crate::time;
 
@@ -85,6 +86,9 @@ pub struct HostView {
     /// Absent until the host has reported its topology, which needs feature level 12.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub numa_nodes: Vec<NumaNodeView>,
+    /// Present from the moment that power saving powers the host off until it is active again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub power_saving: Option<HostPowerSavingView>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -285,7 +289,7 @@ pub struct CertificateView {
 
 /// The status to display. A host that is shutting down is evacuated like one that enters maintenance.
 pub(crate) fn status_in(state: &State, id: HostId, host: &Host) -> HostStatus {
-    match host_status(host) {
+    match host_status_in(state, id, host) {
         HostStatus::Up if state.shutdowns.contains(&id) => HostStatus::PreparingForMaintenance,
         HostStatus::Up if state.lacks_storage(id).or_else(|| state.lacks_required_network(id)).is_some() => {
             HostStatus::NonOperational
@@ -342,6 +346,7 @@ impl HostView {
             upgrade: state.upgrades.get(&id).map(|upgrade| upgrade.step.clone()),
             machine: state.machines.get(&id).cloned(),
             numa_nodes: NumaNodeView::of_host(state, id),
+            power_saving: HostPowerSavingView::of(state, id),
             certificate: host.certificate.as_ref().map(|certificate| CertificateView {
                 serial: certificate.serial.clone(),
                 fingerprint: certificate.fingerprint.to_string(),

@@ -59,6 +59,7 @@ pub mod natural;
 pub mod network;
 pub mod numa;
 pub mod pool_member;
+pub mod power_saving;
 pub mod problem;
 pub mod project;
 pub mod rdp;

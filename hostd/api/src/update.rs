@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 use crate::cluster::{ClusterPatch, MemoryPolicyPatch};
 use crate::host::HostPatch;
 use crate::inventory::{ClusterBody, VmMetadataPatch};
+use crate::power_saving::PowerSavingPatch;
 use crate::vm::VmPatch;
 use crate::write::WriteResponse;
 
@@ -63,6 +64,8 @@ pub struct ClusterUpdate {
     pub policies: Option<ClusterPatch>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<MemoryPolicyPatch>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub power_saving: Option<PowerSavingPatch>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<ClusterBody>,
 }

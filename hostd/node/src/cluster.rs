@@ -75,6 +75,11 @@ pub trait Cluster: Send + Sync + 'static {
     fn check_restart(&self) -> BoxFuture<'_, Result<(), ClusterRequestError>> {
         async { Ok(()) }.boxed()
     }
+
+    /// The Raft voters, as this host knows them. Without any, power saving powers no host off.
+    fn voters(&self) -> Vec<HostId> {
+        Vec::new()
+    }
 }
 
 fn request_error(error: impl std::fmt::Display) -> ClusterRequestError {
@@ -155,6 +160,10 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
 
     fn check_restart(&self) -> BoxFuture<'_, Result<(), ClusterRequestError>> {
         async move { NodeOn::check_restart(self).await.map_err(request_error) }.boxed()
+    }
+
+    fn voters(&self) -> Vec<HostId> {
+        self.status().voters
     }
 }
 

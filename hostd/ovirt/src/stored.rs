@@ -158,6 +158,9 @@ pub(crate) async fn show(call: &Call, items: &mut [Value]) -> Result {
             own.retain(|path, _| !NOTES.contains(path));
         }
         set_stored(object_type, item, |path| own.get(path).copied());
+        if object_type.name == "cluster" {
+            crate::resources::power_saving::show(item);
+        }
         for (path, row) in &object_type.rows {
             if let Some(default) = row.default().filter(|_| item.at(path).is_null()) {
                 item.set(path, default);

@@ -8,7 +8,7 @@ use hostd_api::sample::Sample;
 use hostd_api::task::{TaskLog, TaskView};
 use prometheus::{IntCounter, IntGaugeVec};
 use statemachine::network::{ApiPhase, HostNetworking, NetworkRole};
-use statemachine::view::{host_status, vm_status};
+use statemachine::view::{host_status_in, vm_status};
 use statemachine::{HostId, State};
 
 use crate::host::Host;
@@ -349,7 +349,12 @@ fn set_hosts(metrics: &Metrics, own: HostId, state: &State) {
     metrics.fence_lease_wait_seconds.set(statemachine::fencing::profile::lease_wait(state, own).as_secs_f64());
     metrics.fence_watchdog_suspended.set(i64::from(state.suspended_watchdogs.contains(&own)));
     for gauge in [&metrics.hosts, &metrics.host_count] {
-        set_all(gauge, state.hosts.values().map(|host| host_status(host).to_string()));
+        set_all(gauge, state.hosts.iter().map(|(id, host)| host_status_in(state, *id, host).to_string()));
+    }
+    metrics.host_power_saving.reset();
+    for (id, entry) in state.power_saving_hosts.iter() {
+        let Some(host) = state.hosts.get(id) else { continue };
+        metrics.host_power_saving.with_label_values(&[host.name.as_str(), entry.phase.as_str()]).set(1);
     }
     for gauge in [&metrics.host_vms, &metrics.host_vm_count] {
         let guests = state.permits_on(own);

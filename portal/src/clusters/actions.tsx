@@ -5,6 +5,7 @@ import type { RowAction } from "../storage/dialogs.tsx";
 import type { ClusterDetails } from "./details.ts";
 import { ClusterDialog, DeleteClusterDialog, MigrationDialog, SchedulingDialog } from "./dialogs.tsx";
 import { MemoryDialog } from "./memory-dialog.tsx";
+import { PowerSavingDialog } from "./power-saving-dialog.tsx";
 import { QuotaDialog } from "./quotas.tsx";
 
 export function clusterActions(cluster: ClusterDetails, catalog: Catalog): RowAction[] {
@@ -13,6 +14,7 @@ export function clusterActions(cluster: ClusterDetails, catalog: Catalog): RowAc
   const actions: (RowAction | undefined)[] = [
     { text: catalog.actions.change, dialog: ({ close }) => <ClusterDialog cluster={cluster} close={close} /> },
     { text: texts.scheduling, dialog: ({ close }) => <SchedulingDialog cluster={cluster} close={close} /> },
+    { text: texts.powerSaving, dialog: ({ close }) => <PowerSavingDialog cluster={cluster} close={close} /> },
     { text: texts.memory, dialog: ({ close }) => <MemoryDialog cluster={cluster} close={close} /> },
     { text: texts.migration, dialog: ({ close }) => <MigrationDialog cluster={cluster} close={close} /> },
     quota && { text: texts.quota, dialog: ({ close }) => <QuotaDialog quota={quota} close={close} /> },

@@ -23,6 +23,8 @@ export type ClusterView = Schema<"ClusterView">;
 
 export const memoryPolicyOf = (cluster: ClusterView) => ({ ballooning: false, ksm: false, ...cluster.memory });
 
+export const powerSavingOf = (cluster: ClusterView) => cluster.power_saving ?? { power_off_idle_hosts: false, hosts_in_reserve: 1 };
+
 export type DataCenterView = Schema<"DataCenterView">;
 
 export const RESOURCES = ["vcpus", "memory_mib", "storage_bytes"] as const;

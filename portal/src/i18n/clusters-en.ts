@@ -44,6 +44,12 @@ export const clustersInEnglish = {
   haReservation: "HA reservation",
   haReservationHelp: "Keeps enough capacity free to restart the highly available VMs of any one host.",
 
+  powerSaving: "Idle hosts",
+  powerSavingOf: (name: string) => `Idle hosts of ${name}`,
+  powerOffIdleHosts: "Power off idle hosts",
+  powerOffIdleHostsHelp: "Fence devices power idle hosts off, and on when they are needed. Requires the power saving policy.",
+  hostsInReserve: "Hosts in reserve",
+
   memory: "Memory policy",
   memoryOf: (name: string) => `Memory policy of ${name}`,
   ballooning: "Ballooning",

@@ -46,6 +46,12 @@ export const clustersInKorean: typeof clustersInEnglish = {
   haReservation: "HA 예약",
   haReservationHelp: "어느 호스트 1대에 장애가 발생해도 고가용성 가상 머신을 다시 시작할 수 있도록 용량을 남겨 둡니다.",
 
+  powerSaving: "유휴 호스트",
+  powerSavingOf: (name) => `${name} 클러스터의 유휴 호스트`,
+  powerOffIdleHosts: "유휴 호스트 전원 끄기",
+  powerOffIdleHostsHelp: "펜스 장치로 유휴 호스트의 전원을 끄고 필요할 때 다시 켭니다. 절전 정책이 필요합니다.",
+  hostsInReserve: "예비 호스트 수",
+
   memory: "메모리 정책",
   memoryOf: (name) => `${name} 클러스터의 메모리 정책`,
   ballooning: "메모리 벌루닝",

@@ -187,6 +187,16 @@ export const eventsInKorean: Record<string, Sentence> = {
       {host} 호스트의 hostd {text("is_stopped") === "true" ? "중지됨" : "시작됨"}
     </>
   ),
+  ClusterPowerSavingChanged: ({ cluster }) => `${cluster} 클러스터의 절전 설정 변경`,
+  HostPowerSavingBegan: ({ host }) => <>{host} 유휴 호스트의 절전 시작</>,
+  HostWentOffline: ({ host }) => <>{host} 호스트가 절전을 위해 오프라인으로 전환됨</>,
+  HostWakeRequested: ({ host }) => <>{host} 호스트의 절전 해제 요청</>,
+  HostPowerSavingFailed: ({ host, text }) => (
+    <>
+      {host} 호스트의 절전 전원 {text("action") === "on" ? "켜기" : "끄기"} 실패
+    </>
+  ),
+  HostPowerSavingEnded: ({ host }) => <>{host} 호스트를 절전 관리에서 제외</>,
   HostPowerOrdered: ({ host, text }) => (
     <>
       {host} 호스트 전원 {text("action") === "on" ? "켜기" : "끄기"} 요청

@@ -51,6 +51,12 @@ export const messagesInKorean: MessageCatalog = {
     `${vm} 가상 머신이 반복해서 종료됩니다${detail(why)}. 원인이 해결될 때까지 재시작 간격이 늘어납니다: \`quorate vm show ${vm}\``,
   "host-lost": ({ host, outlook }) => `${host} 호스트가 응답하지 않습니다: ${reasonInKorean(outlook)}`,
   "host-keeps-guests": ({ vm, why }) => `${vm} 가상 머신을 다른 호스트로 대피시킬 수 없습니다${detail(why)}.`,
+  "host-saves-power": ({ host }) => `${host} 호스트는 절전을 위해 꺼져 있으며 필요하면 자동으로 켜집니다: \`quorate host activate ${host}\``,
+  "host-wakes": ({ host, why }) => `${host} 호스트의 전원을 켜는 중입니다${detail(why)}.`,
+  "host-power-off-failed": ({ host, why }) =>
+    `${host} 유휴 호스트의 전원을 끌 수 없습니다${detail(why)}. 펜스 장치를 확인한 뒤: \`quorate host activate ${host}\``,
+  "host-power-on-failed": ({ host, why }) =>
+    `${host} 호스트의 전원을 켤 수 없습니다${detail(why)}. 수리한 뒤: \`quorate host activate ${host}\``,
   "host-removed": () => "이 호스트는 사이트에서 삭제되었습니다. 다시 사용하려면 `quorate leave`를 실행한 뒤 새 토큰으로 참여시키십시오.",
   "host-runs-no-guest": ({ why }) => `이 호스트는 게스트를 실행할 수 없습니다${detail(why)}.`,
   "host-address-changed": ({ host, current, recorded, role }) =>

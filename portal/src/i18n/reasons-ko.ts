@@ -17,6 +17,24 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "used-by-hidden-object": "권한이 없는 개체에서 사용 중입니다. 사이트 관리자에게 문의하십시오",
   "used-by-snapshot": "스냅샷에서 사용 중입니다; `quorate snapshot delete {vm} {snapshot}`",
 
+  // Power saving.
+  "host-must-stay-on": "사용 중이거나 필요한 호스트이므로 절전을 위해 전원을 끄지 않습니다",
+  "host-powering-off": "절전을 위해 전원을 끄는 중입니다. 꺼진 뒤 다시 시도하십시오",
+  "power-saving-needs-policy": "유휴 호스트는 절전 정책에서만 전원을 끕니다. 해당 정책도 선택하십시오",
+  "reserve-out-of-range": "사이트의 호스트는 최대 {max}대입니다. 더 작은 예비 호스트 수를 지정하십시오",
+  "wake-by-operator": "운영자가 전원 켜기를 요청했습니다",
+  "wake-without-power-saving": "절전이 해제되었습니다",
+  "wake-for-reserve": "클러스터의 예비 호스트가 부족합니다",
+  "wake-for-waiting-vm": "실행 중인 호스트에 배치할 수 없는 가상 머신이 있습니다",
+  "wake-for-failover": "고가용성 가상 머신의 장애 조치에 필요합니다",
+  "wake-for-quorum": "투표 호스트를 교체해야 합니다",
+  "wake-for-role": "이력 호스트, SPM, 로컬 도메인 또는 고정된 가상 머신에 필요합니다",
+  "wake-for-upgrade": "업그레이드가 필요합니다",
+  "wake-for-certificate": "인증서를 갱신해야 합니다",
+  "power-saving-without-device": "펜스 장치가 삭제되었습니다",
+  "power-off-unconfirmed": "제한 시간 안에 전원 끄기가 확인되지 않았습니다",
+  "power-on-unconfirmed": "전원을 켠 뒤 응답하지 않았습니다",
+
   // Imports of a running site.
   "import-disk-held":
     "가져오는 중인 {vm} 가상 머신과 쓰기 가능한 디스크를 공유합니다. 그 가상 머신을 먼저 컷오버하거나 디스크를 분리하십시오",

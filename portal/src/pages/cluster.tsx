@@ -2,7 +2,7 @@
 
 import { useMemo } from "react";
 import { clusterActions } from "../clusters/actions.tsx";
-import { CLUSTERS_PAGE } from "../clusters/clusters.ts";
+import { CLUSTERS_PAGE, powerSavingOf } from "../clusters/clusters.ts";
 import { type ClusterDetails, cpuModelText, memoryPolicyText, useClusterDetails } from "../clusters/details.ts";
 import { QuotaUsage } from "../clusters/quotas.tsx";
 import { ObjectPage } from "../components/object-page.tsx";
@@ -34,6 +34,8 @@ function Summary({ cluster }: { cluster: ClusterDetails }) {
   const catalog = useCatalog();
   const texts = catalog.clusters;
   const { settings, scheduling } = cluster;
+  const powerSaving = powerSavingOf(cluster);
+  const powersOff = powerSaving.power_off_idle_hosts && scheduling.policy === "power_saving";
   const yesOrNo = (isOn: boolean | undefined) => (isOn ? catalog.inventory.yes : catalog.inventory.no);
   return (
     <div className="columns">
@@ -46,6 +48,8 @@ function Summary({ cluster }: { cluster: ClusterDetails }) {
             [texts.scheduling, texts.policies[scheduling.policy]],
             [texts.balance, yesOrNo(scheduling.balance)],
             [texts.haReservation, yesOrNo(scheduling.ha_reservation)],
+            [texts.powerOffIdleHosts, yesOrNo(powersOff)],
+            powersOff ? [texts.hostsInReserve, String(powerSaving.hosts_in_reserve)] : null,
             [texts.memory, memoryPolicyText(cluster, texts)],
             [catalog.inventory.isolated, yesOrNo(settings.isolated)],
           ]}

@@ -71,6 +71,11 @@ pub enum AtomicPart {
         cpu_model: Option<CpuModel>,
         isolated: Option<bool>,
     },
+    ClusterPowerSaving {
+        cluster: ClusterId,
+        power_off_idle_hosts: Option<bool>,
+        hosts_in_reserve: Option<u16>,
+    },
 }
 
 impl AtomicPart {
@@ -95,6 +100,9 @@ impl From<AtomicPart> for Command {
             AtomicPart::ClusterMigration { cluster, policy } => Command::ClusterMigrationPolicy { cluster, policy },
             AtomicPart::ClusterMemory { cluster, ballooning, ksm } => {
                 InventoryCommand::MemoryPolicySet { cluster, ballooning, ksm }.into()
+            }
+            AtomicPart::ClusterPowerSaving { cluster, power_off_idle_hosts, hosts_in_reserve } => {
+                super::PowerSavingCommand::Set { cluster, power_off_idle_hosts, hosts_in_reserve }.into()
             }
             AtomicPart::ClusterSettings { cluster, name, description, cpu_model, isolated } => {
                 InventoryCommand::ClusterChange { cluster, name, description, cpu_model, isolated }.into()

@@ -224,6 +224,7 @@ command_table! {
     ..Inventory => dispatch_inventory;
     ..HostNetwork => network::hosts::dispatch;
     ..HostDevice => super::host_device::dispatch;
+    ..PowerSaving => super::power_saving::dispatch;
     ..Inbound => network::inbound::dispatch;
     ..Traffic => network::policies::dispatch;
     ..Storage => storage::dispatch;

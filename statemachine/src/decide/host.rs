@@ -1,6 +1,6 @@
 //! Host commands: join, certificates, maintenance, removal, reports, and the liveness changes that the leader detects.
 
-use super::{Context, Decided, migration, network, session, validate};
+use super::{Context, Decided, migration, network, power_saving, session, validate};
 use crate::command::{HostCandidate, HostChange, HostFacts, ReportId};
 use crate::event::{
     CertificateIssued, Event, HostActivated, HostAddressChanged, HostFailureDomainChanged, HostGuestsCalledBack,
@@ -131,13 +131,16 @@ pub(super) fn maintenance(context: &Context<'_>, host: HostId) -> Result<Decided
             events.extend(migration::abort_into(context.state, host, AbortReason::Cancelled));
             Ok(Decided::many(events))
         }
-        AdministrativeState::Maintenance => Ok(Decided::nothing()),
+        AdministrativeState::Maintenance => power_saving::on_maintenance(context, host),
     }
 }
 
 /// Also clears a shutdown that the host started but did not complete.
 pub(super) fn activate(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     network::hosts::check_no_change(context.state, Some(host))?;
+    if context.state.power_saving_hosts.contains(&host) {
+        return power_saving::on_activation(context, host);
+    }
     let shuts_down = context.state.shutdowns.contains(&host);
     match context.host(host)?.administrative {
         AdministrativeState::Active if !shuts_down => Ok(Decided::nothing()),
@@ -350,6 +353,9 @@ pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts
 }
 
 pub(super) fn suspect(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+    if let Some(decided) = power_saving::on_missed_heartbeats(context, host) {
+        return Ok(decided);
+    }
     match context.host(host)?.liveness {
         Liveness::Alive => Ok(Decided::one(HostSuspected { host })),
         Liveness::New | Liveness::Suspected | Liveness::Unreachable => Ok(Decided::nothing()),
@@ -357,6 +363,9 @@ pub(super) fn suspect(context: &Context<'_>, host: HostId) -> Result<Decided, Re
 }
 
 pub(super) fn lost(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+    if let Some(decided) = power_saving::on_missed_heartbeats(context, host) {
+        return Ok(decided);
+    }
     match context.host(host)?.liveness {
         Liveness::Alive | Liveness::Suspected => {
             let mut events: Vec<Event> = vec![HostUnreachable { host }.into()];

@@ -31,6 +31,7 @@ mod permission;
 mod pinning;
 mod pool_member;
 mod power;
+mod power_saving;
 mod project;
 mod quota;
 mod reboot;

@@ -1,6 +1,6 @@
 //! Fence devices: their definitions, power orders, and the results of those orders.
 
-use super::{Context, Decided, validate};
+use super::{Context, Decided, power_saving, validate};
 use crate::event::{
     FenceDeviceChecked, FenceDeviceHealthChanged, FenceDevicesChanged, HostPowerAnswered, HostPowerOrdered,
 };
@@ -234,7 +234,11 @@ pub(super) fn order(
     let is_proxy = |proxy: &HostId| fencing::proxies(context.state, host).any(|it| it == *proxy);
     let by = by.or_else(|| fencing::proxies(context.state, host).next()).filter(is_proxy);
     match by {
-        Some(by) => Ok(Decided::one(HostPowerOrdered { host, action, by, asked: is_manual })),
+        Some(by) => {
+            let mut decided = Decided::one(HostPowerOrdered { host, action, by, asked: is_manual });
+            decided.events.extend(power_saving::on_power_order(context, host, action)?);
+            Ok(decided)
+        }
         None => reject(reasons::NO_FENCE_PROXY.to_owned()),
     }
 }

@@ -25,7 +25,8 @@ pub(super) fn order(context: &Context<'_>, hosts: &BTreeSet<HostId>, reboot: boo
         return reject(&waits.map(|(id, _)| name(id)).unwrap_or_default(), why.to_owned());
     }
     network::hosts::check_no_change(state, None)?;
-    let is_up = |id: &HostId| view::is_up(state, *id);
+    // A queued host that is off to save power is powered on.
+    let is_up = |id: &HostId| view::is_up(state, *id) || state.is_saving_power(*id);
     for id in hosts {
         let host = context.host(*id)?;
         if !is_up(id) {

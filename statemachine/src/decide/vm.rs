@@ -16,6 +16,7 @@ use crate::event::{
     VmPermitGranted, VmPlaced, VmRenamed, VmRunStrategyChanged, VmSpecChanged,
 };
 use crate::ids::{self, ClusterId, DiskId, Epoch, HostId, VmId};
+use crate::power_saving::fits_after_wake;
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{
@@ -292,7 +293,12 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
     }
     let mut decided = want_running(context, vm)?;
     if known.permit.is_none() {
-        decided.events.extend(permit(context, vm, known, pinned)?);
+        let awaits_host = || pinned.is_none() && fits_after_wake(context.state, known, context.objections);
+        match permit(context, vm, known, pinned) {
+            // The VM waits, and the leader powers a host on for it. A suspended VM can resume only on its own host.
+            Err(Rejection::NoHostFits { .. }) if !context.state.suspensions.contains(&vm) && awaits_host() => {}
+            events => decided.events.extend(events?),
+        }
     }
     Ok(decided)
 }

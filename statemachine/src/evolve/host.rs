@@ -190,6 +190,7 @@ pub(super) fn maintenance_requested(state: &mut State, e: &event::HostMaintenanc
 }
 
 pub(super) fn activated(state: &mut State, e: &event::HostActivated) {
+    state.power_saving_hosts.remove(&e.host);
     state.shutdowns.remove(&e.host);
     // Guests without a failback request stay on their new hosts.
     state.evacuees.retain(|_, evacuee| evacuee.from != e.host || evacuee.is_called);

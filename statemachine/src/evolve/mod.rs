@@ -15,6 +15,7 @@ mod inbound;
 mod inventory;
 mod migration;
 mod network;
+mod power_saving;
 mod project;
 mod site;
 mod storage;
@@ -130,6 +131,12 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::HostServiceChanged(e) if e.is_stopped => state.stopped_services.insert(e.host, at.seq),
         Event::HostServiceChanged(e) => drop(state.stopped_services.remove(&e.host)),
         Event::HostPowerOrdered(e) => host::power_ordered(state, e, at),
+        Event::ClusterPowerSavingChanged(e) => state.power_saving_settings.insert(e.cluster, e.settings),
+        Event::HostPowerSavingBegan(e) => power_saving::began(state, e, at),
+        Event::HostWentOffline(e) => host::set_liveness(state, e.host, Liveness::Unreachable, at),
+        Event::HostWakeRequested(e) => power_saving::wake_requested(state, e, at),
+        Event::HostPowerSavingFailed(e) => power_saving::failed(state, e, at),
+        Event::HostPowerSavingEnded(e) => drop(state.power_saving_hosts.remove(&e.host)),
         Event::HostPowerAnswered(e) => {
             state.power_orders.update(&e.host, |order| order.outcome = Some(e.outcome.clone()));
         }

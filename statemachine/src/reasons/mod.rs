@@ -38,6 +38,7 @@ mod network_topology;
 mod parse;
 mod passthrough;
 mod placement;
+mod power_saving;
 mod project;
 mod references;
 mod request;
@@ -61,6 +62,7 @@ pub use self::network_topology::*;
 pub use self::parse::params;
 pub use self::passthrough::*;
 pub use self::placement::*;
+pub use self::power_saving::*;
 pub use self::project::*;
 pub use self::references::*;
 pub use self::request::*;
@@ -107,6 +109,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         network_topology::TABLE,
         passthrough::TABLE,
         placement::TABLE,
+        power_saving::TABLE,
         project::TABLE,
         references::TABLE,
         request::TABLE,

@@ -446,4 +446,9 @@ maps! {
         [cascade Domain(|_, it| &it.settings.domain)];
     /// Level 13.
     ImageVersion: image_versions as "image_version", DiskId => crate::storage::ImageVersion [cascade Disk];
+    /// Level 13.
+    PowerSavingSettings: power_saving_settings as "power_saving_settings", ClusterId => super::PowerSavingSettings
+        [cascade Cluster];
+    /// The hosts that power saving has powered off and not activated again. Level 13.
+    PowerSavingHost: power_saving_hosts as "power_saving_host", HostId => super::PowerSavingHost [cascade Host];
 }

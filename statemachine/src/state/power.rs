@@ -106,7 +106,7 @@ pub struct PowerOrder {
     pub action: PowerAction,
     /// The proxy host that executes the order.
     pub by: HostId,
-    /// Whether an operator issued the order. The leader never powers on a host that an operator powered off.
+    /// Whether an operator or power saving issued the order. Fencing never powers such a host on.
     pub asked: bool,
     /// The number of orders that failed before this one.
     pub failed_before: u32,

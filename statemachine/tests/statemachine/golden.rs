@@ -599,6 +599,7 @@ fn samples() -> Vec<Event> {
         statemachine::event::HostFailoverConfirmed { host, watchdog_timeout_ms: Some(5_000) }.into(),
     ])
     .chain(crate::storage_simulation::reservations::sample_events(host))
+    .chain(world::power_saving::events(host))
     .collect()
 }
 

@@ -48,6 +48,7 @@ mod physical_network_rules;
 mod pinning_rules;
 mod placement_rules;
 mod pool_rules;
+mod power_saving_rules;
 mod project_rules;
 mod quota_rules;
 mod random_commands;

@@ -183,6 +183,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         world::backup::events(Default::default()),
         world::projects::events(Default::default()),
         world::host_devices::events(Default::default()),
+        world::power_saving::events(statemachine::HostId(1)),
         world::vm_imports::events(Default::default()),
         world::luns::events(),
         world::image_sources::events(),

@@ -303,6 +303,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     .chain(world::network_paths::commands(host))
     .chain(world::topology::commands(vm))
     .chain(world::host_devices::commands(host, boot))
+    .chain(world::power_saving::commands(host))
     .chain(world::vm_imports::commands(vm))
     .chain(world::luns::commands())
     .chain(world::image_sources::commands())
@@ -418,6 +419,7 @@ fn permissions_match_the_golden_table() {
                 command => format!("Auth {}", variant(command)),
             },
             Command::HostNetwork(command) => format!("HostNetwork {}", variant(command)),
+            Command::PowerSaving(command) => format!("PowerSaving {}", variant(command)),
             Command::VmImport(command) => format!("VmImport {}", variant(command)),
             Command::HostDevice(command) => format!("HostDevice {}", variant(command)),
             Command::Lun(command) => format!("Lun {}", variant(command)),

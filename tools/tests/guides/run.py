@@ -565,6 +565,8 @@ def placement(g: Guide) -> None:
     g.run("affinity create")
     g.check("quorate affinity list", r"apart .* dns., dns.")
     g.run("affinity violations")
+    g.run("cluster set Default --policy power-saving")
+    g.check("quorate cluster list", r"power_saving\+power-off \(reserve 1\)")
 
 
 def memory(g: Guide) -> None:

@@ -145,6 +145,25 @@ class Updates(Case):
                     shown = shown[part]
                 self.assertEqual(shown, expected, f"{known} after {name}")
 
+    def test_the_power_saving_properties_are_settings(self) -> None:
+        site, element = self.site, "custom_scheduling_policy_properties"
+
+        def shown() -> dict[str, str]:
+            return {it["name"]: it["value"] for it in site.json("GET", path)[element]["property"]}
+
+        given = {"HighUtilization": "70", "EnableAutomaticHostPowerManagement": "true", "HostsInReserve": "2"}
+        properties = [{"name": name, "value": value} for name, value in given.items()]
+        body = {"name": "thrifty", "scheduling_policy": {"name": "power_saving"}, element: {"property": properties}}
+        path = f"clusters/{site.json('POST', 'clusters', body)['id']}"
+        self.addCleanup(site.json, "DELETE", path)
+        settings = site.show("cluster show thrifty")["power_saving"]
+        self.assertEqual((settings, shown()), ({"power_off_idle_hosts": True, "hosts_in_reserve": 2}, given))
+        site.cli("cluster set thrifty --hosts-in-reserve 3")
+        self.assertEqual(shown(), given | {"HostsInReserve": "3"})
+        site.json("PUT", path, {element: {"property": properties[:1]}})
+        settings = site.show("cluster show thrifty")["power_saving"]
+        self.assertEqual(settings, {"power_off_idle_hosts": False, "hosts_in_reserve": 1})
+
     def test_other_partial_updates_keep_the_rest(self) -> None:
         def add(path: str, **body: Any) -> str:
             created = f"{path}/{self.site.json('POST', path, body)['id']}"

@@ -120,6 +120,7 @@ fn changed_hosts(before: &RowInputs, after: &RowInputs) -> BTreeSet<HostId> {
     let mut changed: BTreeSet<HostId> = was.hosts.changed(&is.hosts).copied().collect();
     changed.extend(was.shutdowns.changed(&is.shutdowns));
     changed.extend(was.busy_hosts.changed(&is.busy_hosts));
+    changed.extend(was.power_saving_hosts.changed(&is.power_saving_hosts));
     let spm_changed = was.data_centers.changed(&is.data_centers).next().is_some();
     let clusters_changed = was.clusters.changed(&is.clusters).next().is_some();
     let beside = (&before.beside, &after.beside);

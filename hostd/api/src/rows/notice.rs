@@ -80,11 +80,12 @@ fn backoff(scene: &RowInputs, id: VmId, vm: &Vm) -> Option<Message> {
     Some(Message::new("vm-ended", params, text))
 }
 
-/// Notices for hosts that are unreachable, or in maintenance with guests left. This scans all VMs, so call it only
-/// periodically.
+/// Notices for hosts that are unreachable, off to save power, or in maintenance with guests left. This scans all VMs,
+/// so call it only periodically.
 pub fn of_hosts(state: &State) -> BTreeMap<HostId, Message> {
     let concerned = state.hosts.iter().filter(|(id, host)| {
-        state.losses.contains(id) || host.administrative == AdministrativeState::Maintenance && host.usage.vms > 0
+        let is_lost = state.losses.contains(id) && !state.power_saving_hosts.contains(id);
+        is_lost || host.administrative == AdministrativeState::Maintenance && host.usage.vms > 0
     });
     let (lost, in_maintenance): (Vec<_>, Vec<_>) =
         concerned.take(HOSTS_MAX).partition(|(id, _)| state.losses.contains(id));
@@ -95,7 +96,9 @@ pub fn of_hosts(state: &State) -> BTreeMap<HostId, Message> {
     });
     let in_maintenance =
         in_maintenance.into_iter().filter_map(|(id, host)| Some((*id, kept_guests(state, *id, host)?)));
-    lost.chain(in_maintenance).collect()
+    let powered_off = state.power_saving_hosts.iter();
+    let powered_off = powered_off.filter_map(|(id, _)| Some((*id, crate::power_saving::notice(state, *id)?)));
+    lost.chain(in_maintenance).chain(powered_off).collect()
 }
 
 fn kept_guests(state: &State, id: HostId, host: &Host) -> Option<Message> {

@@ -1,7 +1,8 @@
 //! Background tasks of the leader and of the SPM.
 //!
 //! - On the leader: the commands of [`statemachine::planner`], each with a [`backoff`]; a membership check every
-//!   second; load balancing every minute; and trimming of the event stream ([`retention`]).
+//!   second; load balancing every minute; powering idle hosts off and on; and trimming of the event stream
+//!   ([`retention`]).
 //! - On every host: an SPM that enters maintenance releases that role.
 //!
 //! `decide` validates every command again, so a command that was planned on stale state has no effect. Failure
@@ -9,6 +10,7 @@
 
 pub mod backoff;
 mod placement;
+mod power_saving;
 pub mod proposer;
 pub mod retention;
 
@@ -126,6 +128,8 @@ pub fn start(
     let task =
         Task::new("balancer", BALANCE_INTERVAL, state, |(proposer, cooldowns)| balance(proposer, cooldowns).boxed());
     spawn_on_leader(task.fixed_rate());
+
+    spawn_on_leader(power_saving::task(proposer(), &driver));
 
     if let Some(events) = cluster.events() {
         let task = Task::new(

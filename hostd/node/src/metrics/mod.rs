@@ -128,6 +128,7 @@ metrics! {
     host_info: IntGaugeVec["host", "name", "version"] = "quorate_host_info", "This host; always 1.";
     hosts: IntGaugeVec["status"] = "quorate_hosts", "Hosts of the site by status, as this host sees them.";
     host_count: IntGaugeVec["status"] = "quorate_host_count", "Old name of quorate_hosts.";
+    host_power_saving: IntGaugeVec["host_name", "phase"] = "quorate_host_power_saving", "1 for each host that power saving has powered off and not activated again.";
     host_vms: IntGaugeVec["status"] = "quorate_host_vms", "VMs with a permit on this host, by status.";
     host_vm_count: IntGaugeVec["status"] = "quorate_host_vm_count", "Old name of quorate_host_vms.";
     host_memory_mib: IntGaugeVec["kind"] = "quorate_host_memory_mib", "Memory for guests on this host: capacity, used by permits, and guaranteed to them.";

@@ -1,11 +1,12 @@
 //! Clusters, and the CPU profile of each.
 
 use hostd_api::cluster::ClusterView;
+use hostd_api::power_saving::PowerSavingPatch;
 use serde_json::{Value, json};
 use statemachine::ClusterId;
 use statemachine::state::{CpuModel, MigrationPolicy};
 
-use super::{annotation, catalogs, data_centers, mac_pools, system_options};
+use super::{annotation, catalogs, data_centers, mac_pools, power_saving, system_options};
 use crate::call::{Call, annotation_key};
 use crate::collection::Collection;
 use crate::search::Field::Text;
@@ -73,7 +74,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
             "data_center": data_center.as_ref().map(|it| call.data_center_reference(it.id)),
             "_data_center": data_center.map(|it| it.name), "cpu": {"type": stored(CPU_TYPE).unwrap_or(model.name())},
             "ballooning_enabled": it.memory.ballooning, "ksm": {"enabled": it.memory.ksm},
-            "ha_reservation": it.scheduling.ha_reservation,
+            "ha_reservation": it.scheduling.ha_reservation, "_power_saving": it.power_saving,
             "mac_pool": reference("macpools", mac_pools::of_cluster(&call, own.id()).await?),
             "memory_policy": {"over_commit": {"percent": it.scheduling.memory_overcommit_percent}},
             "migration": {"bandwidth": bandwidth(it.migration.mib_per_second, stored(BANDWIDTH))},
@@ -95,6 +96,7 @@ async fn cpu_profiles(call: Call) -> Result<Vec<Value>> {
 struct ClusterChange {
     policies: Value,
     memory: Value,
+    power_saving: PowerSavingPatch,
     cpu_model: Option<CpuModel>,
     annotations: [(&'static str, Option<String>); 2],
     mac_pool: Option<Value>,
@@ -140,6 +142,7 @@ impl ClusterChange {
         Ok(ClusterChange {
             policies,
             memory: json!({"ballooning": input.flag("ballooning_enabled")?, "ksm": input.flag("ksm/enabled")?}),
+            power_saving: power_saving::read(call)?,
             cpu_model,
             annotations: [(CPU_TYPE, cpu_type), (BANDWIDTH, bandwidth)],
             mac_pool: call.referenced("mac_pool", "macpools").await?,
@@ -150,6 +153,7 @@ impl ClusterChange {
     async fn write(self, call: &Call, id: &str, path: &str) -> Result {
         call.patch(path, self.policies).await?;
         call.patch(&format!("{path}/memory"), self.memory).await?;
+        call.patch(&format!("{path}/power-saving"), json!(self.power_saving)).await?;
         if let Some(pool) = self.mac_pool.filter(|it| it.id() != call.item["mac_pool"].id()) {
             mac_pools::assign(call, id, &pool).await?;
         }

@@ -132,10 +132,12 @@ async fn list(call: Call) -> Result<Vec<Value>> {
         let (own, version) = (call.host_reference(host.id), version_numbers(&host.version));
         let stored = |name| annotations.get(&annotation_key(own.id(), name));
         let failure = if let Some(UpgradeStep::Failed(why)) = &host.upgrade { Some(why) } else { None };
+        let detail = host.power_saving.as_ref().map(|it| &it.message).or(failure);
+        let is_saving_power = host.power_saving.as_ref().is_some_and(|it| !it.phase.is_failure());
         let elements = json!({
             "name": host.name, "_key": host.name, "_number": host.id, "_labels": host.labels,
-            "status": status(host, stored(UPGRADE_ORDERED).is_some()), "status_detail": failure,
-            "_responds": !matches!(host.status, HostStatus::Connecting | HostStatus::NonResponsive),
+            "status": status(host, stored(UPGRADE_ORDERED).is_some()), "status_detail": detail,
+            "_responds": !matches!(host.status, HostStatus::Connecting | HostStatus::NonResponsive) && !is_saving_power,
             "address": address.map(|it| it.ip()), "port": address.map(|it| it.port()),
             "cluster": call.cluster_reference(host.cluster), "_cluster": host.cluster_name, "_data_center": data_center,
             "memory": machine.memory_mib.max(host.capacity.memory_mib) * MIB,

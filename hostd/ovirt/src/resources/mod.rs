@@ -34,6 +34,7 @@ mod permissions;
 mod permits;
 pub mod plan;
 mod pools;
+pub(crate) mod power_saving;
 mod qos;
 mod quota_limits;
 pub(crate) mod quotas;

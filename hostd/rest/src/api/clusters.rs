@@ -2,6 +2,7 @@
 
 use hostd_api::cluster::{ClusterPatch, ClusterView, MemoryPolicyPatch};
 use hostd_api::inventory::{ClusterBody, ClusterChoice, QuotaView};
+use hostd_api::power_saving::PowerSavingPatch;
 use hostd_api::read::ReadQuery;
 use hostd_api::update::QuotaPatch;
 use hostd_api::write::WriteResponse;
@@ -37,6 +38,11 @@ routes! {
     PATCH "/v1/clusters/{cluster}/memory" [Administer]
     change_memory_policy(writer, cluster: Path, body: Body<MemoryPolicyPatch>) -> WriteResponse
         => clusters::change_memory_policy(&writer, &cluster, body).await?;
+
+    /// Sets whether a cluster powers idle hosts off, and how many stay on.
+    PATCH "/v1/clusters/{cluster}/power-saving" [Administer]
+    change(writer, cluster: Path, body: Body<PowerSavingPatch>) -> WriteResponse
+        => clusters::change_power_saving(&writer, &cluster, body).await?;
 
     /// Deletes a cluster that has no hosts, VMs or disks, with its roles and policies.
     DELETE "/v1/clusters/{cluster}" [Administer]

@@ -2,6 +2,7 @@
 
 use hostd_api::cluster::{ClusterPatch, ClusterView, MemoryPolicyPatch};
 use hostd_api::inventory::{ClusterBody, QuotaView};
+use hostd_api::power_saving::PowerSavingPatch;
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::update::ClusterUpdate;
@@ -55,6 +56,14 @@ pub async fn change_memory_policy(
 ) -> Result<WriteResponse, Problem> {
     let (cluster, MemoryPolicyPatch { ballooning, ksm }) = (writer.cluster(name).await?, patch);
     writer.write(InventoryCommand::MemoryPolicySet { cluster, ballooning, ksm }.into()).await
+}
+
+pub async fn change_power_saving(
+    writer: &Writer,
+    name: &str,
+    patch: PowerSavingPatch,
+) -> Result<WriteResponse, Problem> {
+    super::updates::cluster(writer, name, ClusterUpdate { power_saving: Some(patch), ..ClusterUpdate::default() }).await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {

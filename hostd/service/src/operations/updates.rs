@@ -4,6 +4,7 @@ use hostd_api::Problem;
 use hostd_api::cluster::{ClusterPatch, MemoryPolicyPatch};
 use hostd_api::host::HostPatch;
 use hostd_api::inventory::ClusterBody;
+use hostd_api::power_saving::PowerSavingPatch;
 use hostd_api::problem::Code;
 use hostd_api::update::{ClusterUpdate, HostUpdate, VmUpdate, VmUpdateResponse};
 use hostd_api::vm::VmPatch;
@@ -111,6 +112,9 @@ pub async fn cluster(writer: &Writer, name: &str, update: ClusterUpdate) -> Resu
     }
     if let Some(MemoryPolicyPatch { ballooning, ksm }) = update.memory {
         parts.push(AtomicPart::ClusterMemory { cluster, ballooning, ksm });
+    }
+    if let Some(PowerSavingPatch { power_off_idle_hosts, hosts_in_reserve }) = update.power_saving {
+        parts.push(AtomicPart::ClusterPowerSaving { cluster, power_off_idle_hosts, hosts_in_reserve });
     }
     if let Some(ClusterBody { name, description, cpu_model, isolated, data_center }) = update.settings {
         if data_center.is_some() {

@@ -40,6 +40,7 @@ pub fn repair(world: &mut World) -> Checked {
 fn repairs(state: &State) -> Commands {
     for_entries! { state;
         (host, it) in host_networks if it.pending.is_some() => "HostNetwork.Cancel" {"host": host};
+        (host, _) in power_saving_hosts => "HostMaintenance" {"host": host};
         (host, it) in hosts if it.administrative != AdministrativeState::Active => "HostActivate" {"host": host};
         (domain, it) in domains if it.phase != DomainPhase::Active
             => "Storage.DomainChange" {"domain": domain, "change": {"phase": "active"}};
@@ -164,7 +165,7 @@ fn is_permanent(entry: &StateEntry) -> bool {
         FailoverSetting(..) | FailoverConfirmation(..) => true,
         // Of the remaining clusters.
         Cluster(..) | ClusterOptions(..) | ClusterSettings(..) | MigrationPolicy(..) | MemoryPolicy(..) | Quota(..)
-        | MacPool(..) | NetworkRole(..) => true,
+        | MacPool(..) | NetworkRole(..) | PowerSavingSettings(..) => true,
         // Of the remaining host.
         Host(_, host) => host.usage == Default::default(),
         Processor(..) | Machine(..) | HostTopology(..) | HostLabels(..) | BusyHost(..) | Upgrade(..) | Fencings(..)

@@ -37,6 +37,14 @@ generators! { draw;
     }))? => {"secret_hash": token.secret_hash, "candidate": candidate(draw, 10 + draw.below(90))};
     "HostMaintenance" Infrastructure 5 => {"host": draw.host()?};
     "HostActivate" Infrastructure 6 => {"host": in_maintenance(draw)?};
+    "PowerSaving.Set" Infrastructure 1
+        => {"cluster": draw.cluster()?, "power_off_idle_hosts": draw.flag(), "hosts_in_reserve": draw.below(2)};
+    "PowerSaving.PowerOff" System 2 => {"host": replaceable(draw)?};
+    "PowerSaving.PowerOn" System 4, (host, _) = draw.pick(draw.state.power_saving_hosts.iter())?
+        => {"host": host, "reason": "reserve"};
+    "PowerSaving.Activate" System 4, (host, _) = draw.pick(draw.state.power_saving_hosts.iter())? => {"host": host};
+    "PowerSaving.Fail" System 2, (host, it) = draw.pick(draw.state.power_saving_hosts.iter())?
+        => {"host": host, "since": it.since, "action": draw.pick(["off", "on"])};
     "HostCallBack" Infrastructure 4 => {"host": in_maintenance(draw)?};
     "HostRemove" Infrastructure 4 => {"host": in_maintenance(draw).filter(|it| *it != draw.world.leader())?};
     "Inventory.HostClusterSet" Infrastructure 6 => {"host": in_maintenance(draw)?, "cluster": draw.cluster()?};

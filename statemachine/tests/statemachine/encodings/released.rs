@@ -35,6 +35,8 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::DiskOverwrite", "Event::DiskOverwriteBegan"),
     ("StateEntry::FailoverSetting", "Event::FailoverProfileChanged"),
     ("StateEntry::FailoverConfirmation", "Event::HostFailoverConfirmed"),
+    ("StateEntry::PowerSavingSettings", "Event::ClusterPowerSavingChanged"),
+    ("StateEntry::PowerSavingHost", "Event::HostPowerSavingBegan"),
     ("StateEntry::DomainReservations", "Event::DomainReservationsChanged"),
     ("StateEntry::Registration", "Event::HostRegistrationGranted"),
     ("StateEntry::RecreatedDisk", "Event::DiskRecreated"),

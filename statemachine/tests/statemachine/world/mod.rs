@@ -13,6 +13,8 @@ pub mod luns;
 pub mod network_paths;
 mod placement;
 #[allow(dead_code, reason = "samples for the golden files")]
+pub mod power_saving;
+#[allow(dead_code, reason = "samples for the golden files")]
 pub mod projects;
 #[allow(dead_code, reason = "samples for the golden files")]
 pub mod storage;

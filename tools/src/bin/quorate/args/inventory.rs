@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use hostd_api::cluster::MemoryPolicyPatch;
 use hostd_api::inventory::{ClusterBody, VmMetadataPatch};
+use hostd_api::power_saving::PowerSavingPatch;
 use statemachine::state::CpuModel;
 
 use super::{
@@ -109,6 +110,7 @@ pub enum ClusterCommand {
   quorate cluster set Default --rename prod --cpu x86-64-v3
   quorate cluster set Default --balance true --ha-reservation true
   quorate cluster set Default --memory-overcommit 150 --ballooning true
+  quorate cluster set Default --policy power-saving --power-off-idle-hosts true --hosts-in-reserve 2
   quorate cluster set Default --migrate-bandwidth 200MiB/s --migrate-downtime 500ms")]
     Set {
         cluster: String,
@@ -121,6 +123,8 @@ pub enum ClusterCommand {
         scheduling: ClusterSchedulingArgs,
         #[command(flatten)]
         memory: MemoryPolicyArgs,
+        #[command(flatten)]
+        power_saving: PowerSavingArgs,
         #[command(flatten)]
         migration: MigrationArgs,
     },
@@ -177,6 +181,26 @@ impl MemoryPolicyArgs {
     pub fn into_patch(self) -> Option<MemoryPolicyPatch> {
         let patch = MemoryPolicyPatch { ballooning: self.ballooning, ksm: self.ksm };
         (patch != MemoryPolicyPatch::default()).then_some(patch)
+    }
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Power saving")]
+pub struct PowerSavingArgs {
+    /// Power idle hosts off through their fence devices, and on when they are needed; requires the policy
+    /// `power-saving` [default: false]
+    #[arg(long)]
+    power_off_idle_hosts: Option<bool>,
+    /// Number of idle hosts that stay on [default: 1]
+    #[arg(long, value_name = "N")]
+    hosts_in_reserve: Option<u16>,
+}
+
+impl PowerSavingArgs {
+    pub fn into_patch(self) -> Option<PowerSavingPatch> {
+        let PowerSavingArgs { power_off_idle_hosts, hosts_in_reserve } = self;
+        let patch = PowerSavingPatch { power_off_idle_hosts, hosts_in_reserve };
+        (patch != PowerSavingPatch::default()).then_some(patch)
     }
 }
 

@@ -51,13 +51,14 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failu
             output::advise(context.format, &format!("add hosts with `quorate host set HOST --cluster {name}`"));
             Ok(())
         }
-        ClusterCommand::Set { cluster, rename, settings, scheduling, memory, migration } => {
+        ClusterCommand::Set { cluster, rename, settings, scheduling, memory, power_saving, migration } => {
             let mut patch = ClusterPatch { scheduling: scheduling.into_body(), ..ClusterPatch::default() };
             migration.with_defaults().apply(&mut patch.migration);
             let (body, path) = (settings.into_body(rename), ["v1", "clusters", &cluster, "settings"]);
             let (memory, memory_path) = (memory.into_patch(), ["v1", "clusters", &cluster, "memory"]);
             let settings = (body != ClusterBody::default()).then(|| body.clone());
-            let update = ClusterUpdate { policies: Some(patch.clone()), memory, settings };
+            let (power_saving, power_path) = (power_saving.into_patch(), ["v1", "clusters", &cluster, "power-saving"]);
+            let update = ClusterUpdate { policies: Some(patch.clone()), memory, power_saving, settings };
             let combined = async { Ok(client.post(&["v1", "clusters", &cluster, "update"], &update).await?) };
             let mut steps = Steps::new(context);
             if patch != ClusterPatch::default() {
@@ -65,6 +66,9 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failu
             }
             if let Some(memory) = &memory {
                 steps.push("its memory policy", async { Ok(client.patch(&memory_path, memory).await?) });
+            }
+            if let Some(power_saving) = &power_saving {
+                steps.push("its power saving", async { Ok(client.patch(&power_path, power_saving).await?) });
             }
             if body != ClusterBody::default() {
                 steps.push("its settings", async { Ok(client.patch(&path, &body).await?) });

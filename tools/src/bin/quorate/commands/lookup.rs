@@ -29,8 +29,12 @@ pub(super) async fn for_table<T>(context: &Context, lookup: impl Future<Output =
 }
 
 pub async fn host_names(context: &Context) -> BTreeMap<HostId, String> {
+    hosts(context).await.into_iter().map(|host| (host.id, host.name)).collect()
+}
+
+pub async fn hosts(context: &Context) -> Vec<hostd_api::host::HostView> {
     let hosts = for_table(context, async { context.client.hosts().await.ok() }).await;
-    hosts.into_iter().flat_map(|hosts| hosts.items).map(|host| (host.id, host.name)).collect()
+    hosts.map(|hosts| hosts.items).unwrap_or_default()
 }
 
 /// What only a running or suspended guest has.

@@ -11,7 +11,7 @@ use hostd_api::site::{InitRequest, JoinRequest, Membership, SitePatch, SiteUpgra
 use hostd_api::warehouse::WarehouseView;
 use hostd_api::write::WriteResponse;
 use hostd_api::{JoinToken, SecretText, token_text};
-use statemachine::state::UpgradeStep;
+use statemachine::state::{PowerSavingPhase, UpgradeStep};
 use statemachine::view::HostStatus;
 use textfile::Text;
 
@@ -161,13 +161,16 @@ async fn show_membership(context: &Context, membership: &Membership, wait: Wait)
 
 pub async fn status(context: &Context) -> Result<(), Failure> {
     let status = context.client.status().await?;
-    let host_names =
-        if status.member.is_some() { super::lookup::host_names(context).await } else { Default::default() };
+    let hosts = if status.member.is_some() { super::lookup::hosts(context).await } else { Vec::new() };
+    let host_names = hosts.iter().map(|host| (host.id, host.name.clone())).collect();
+    let off =
+        hosts.into_iter().filter(|host| host.power_saving.as_ref().is_some_and(|it| it.phase == PowerSavingPhase::Off));
+    let powered_off = off.map(|host| host.name).collect();
     // The status must also print without a leader, and from a host of an earlier release, which has no such route.
     let lookup = async { context.client.get_once(&FAILOVER_PATH, &[("consistency", "local")]).await.ok() };
     let failover = if status.member.is_some() { super::lookup::for_table(context, lookup).await } else { None };
     let failover = failover.map(|response: Item<SiteFailoverView>| response.item);
-    output::show(context.format, &output::StatusDetails { status, host_names, failover })
+    output::show(context.format, &output::StatusDetails { status, host_names, powered_off, failover })
 }
 
 pub async fn leave(context: &Context) -> Result<(), Failure> {

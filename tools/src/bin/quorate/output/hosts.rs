@@ -16,6 +16,8 @@ impl Show for List<HostView> {
         let has_clusters = self.items.iter().any(|host| host.cluster != self.items[0].cluster);
         let mut header = vec!["NAME", "ID", "STATUS", "ADDRESS", "VMS", "VCPUS/THREADS", "MEMORY", "SPM", "VERSION"];
         header.extend(has_clusters.then_some("CLUSTER"));
+        let has_power_saving = self.items.iter().any(|host| host.power_saving.is_some());
+        header.extend(has_power_saving.then_some("POWER SAVING"));
         let mut table = Table::with_header(&header);
         for host in &self.items {
             let memory_use = match host.capacity == Capacity::WITNESS {
@@ -34,6 +36,7 @@ impl Show for List<HostView> {
                 host.version.clone(),
             ];
             row.extend(has_clusters.then(|| host.cluster_name.clone()));
+            row.extend(has_power_saving.then(|| or_dash(host.power_saving.as_ref().map(|it| name(&it.phase)))));
             table.row(row);
         }
         table.internal_column("ID").sorted().render()
@@ -105,6 +108,9 @@ fn host(host: &HostView, capabilities: &[CapabilityView], now: Timestamp) -> Str
     table.field("name", &host.name);
     table.field("id", host.id);
     table.field("status", host.status);
+    if let Some(power_saving) = &host.power_saving {
+        table.field("power saving", &power_saving.message);
+    }
     table.field("address", &host.address);
     table.field("cluster", &host.cluster_name);
     table.field("guests", format!("{}, {} vCPUs, {}", host.usage.vms, host.usage.vcpus, memory(host.usage.memory_mib)));

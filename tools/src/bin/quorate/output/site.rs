@@ -14,7 +14,7 @@ use hostd_api::token::{TokenCreated, TokenDetails, TokenState};
 use hostd_api::webhook::WebhookView;
 use jiff::Timestamp;
 use serde::Serialize;
-use statemachine::state::FailoverProfile;
+use statemachine::state::{FailoverProfile, PolicyName};
 use statemachine::{HostId, Seq};
 
 use super::fields::{moment, relative_time};
@@ -47,6 +47,9 @@ pub struct StatusDetails {
     /// Hosts that are not in here are shown by ID.
     #[serde(skip)]
     pub host_names: BTreeMap<HostId, String>,
+    /// The names of the hosts that are off to save power.
+    #[serde(skip)]
+    pub powered_off: Vec<String>,
     #[serde(skip)]
     pub failover: Option<SiteFailoverView>,
 }
@@ -91,6 +94,9 @@ impl Show for StatusDetails {
         table.field("learners", hosts(&member.learners));
         table.internal_field("applied seq", member.applied_seq);
         table.field("hosts", format!("{} of {} up", counts.hosts_up, counts.hosts));
+        if !self.powered_off.is_empty() {
+            table.field("off to save power", self.powered_off.join(", "));
+        }
         let unknown = match counts.vms_unknown {
             0 => String::new(),
             count => format!(", {count} unknown"),
@@ -136,7 +142,7 @@ impl Tabular for List<ClusterView> {
                 or_dash(migration.downtime_ms.map(|ms| format!("{ms} ms"))),
                 or_dash(migration.mib_per_second.map(|mib| format!("{mib} MiB/s"))),
                 yes_no(migration.automatic.unwrap_or(true)).to_owned(),
-                name(&cluster.scheduling.policy),
+                scheduling_policy(cluster),
                 yes_no(cluster.scheduling.balance).to_owned(),
                 yes_no(cluster.scheduling.ha_reservation).to_owned(),
                 memory_policy(cluster),
@@ -145,6 +151,15 @@ impl Tabular for List<ClusterView> {
             ]);
         }
         table.internal_column("ID").sorted()
+    }
+}
+
+/// The policy, and the reserve if idle hosts are powered off.
+fn scheduling_policy(cluster: &ClusterView) -> String {
+    let (policy, settings) = (cluster.scheduling.policy, cluster.power_saving);
+    match policy == PolicyName::PowerSaving && settings.power_off_idle_hosts {
+        true => format!("{}+power-off (reserve {})", name(&policy), settings.hosts_in_reserve),
+        false => name(&policy),
     }
 }
 

@@ -1,0 +1,61 @@
+//! The two properties of oVirt's `power_saving` policy that have an effect. All others are only stored.
+
+use hostd_api::power_saving::PowerSavingPatch;
+use serde_json::{Value, json};
+use statemachine::state::PowerSavingSettings;
+
+use crate::Result;
+use crate::call::Call;
+use crate::wire::Tree;
+
+const PROPERTIES: &str = "custom_scheduling_policy_properties";
+const PROPERTY: &str = "custom_scheduling_policy_properties/property";
+const ENABLED: &str = "EnableAutomaticHostPowerManagement";
+const RESERVE: &str = "HostsInReserve";
+
+fn settings_of(cluster: &Value) -> PowerSavingSettings {
+    serde_json::from_value(cluster["_power_saving"].clone()).unwrap_or_default()
+}
+
+/// The settings that a request changes. Its list replaces the cluster's, so an omitted property gets its default.
+pub(super) fn read(call: &Call) -> Result<PowerSavingPatch> {
+    let input = &call.input;
+    if !input.has(PROPERTIES) {
+        return Ok(PowerSavingPatch::default());
+    }
+    let (before, mut wanted) = (settings_of(&call.item), PowerSavingSettings::default());
+    let invalid = |name: &str, expected: &str| input.invalid(PROPERTIES, &format!("needs {expected} for {name}"));
+    for property in input.peek(PROPERTY).elements() {
+        let value = property["value"].scalar().unwrap_or_default().to_lowercase();
+        if property.text("name") == ENABLED {
+            wanted.power_off_idle_hosts = value.parse().map_err(|_| invalid(ENABLED, "true or false"))?;
+        } else if property.text("name") == RESERVE {
+            wanted.hosts_in_reserve = value.parse().map_err(|_| invalid(RESERVE, "a number of hosts"))?;
+        }
+    }
+    Ok(PowerSavingPatch {
+        power_off_idle_hosts: Some(wanted.power_off_idle_hosts).filter(|it| *it != before.power_off_idle_hosts),
+        hosts_in_reserve: Some(wanted.hosts_in_reserve).filter(|it| *it != before.hosts_in_reserve),
+    })
+}
+
+/// Puts the actual settings into the stored list, because `/v1` can change them too. Ansible compares whole lists, so
+/// a default is not added.
+pub(crate) fn show(cluster: &mut Value) {
+    let (actual, default) = (settings_of(cluster), PowerSavingSettings::default());
+    let mut properties = cluster.at(PROPERTY).elements().to_vec();
+    let values = [
+        (ENABLED, actual.power_off_idle_hosts.to_string(), actual.power_off_idle_hosts),
+        (RESERVE, actual.hosts_in_reserve.to_string(), actual.hosts_in_reserve != default.hosts_in_reserve),
+    ];
+    for (name, value, is_set) in values {
+        match properties.iter().position(|property| property.text("name") == name) {
+            Some(index) => properties[index]["value"] = value.into(),
+            None if is_set => properties.push(json!({"name": name, "value": value})),
+            None => {}
+        }
+    }
+    if !properties.is_empty() {
+        cluster[PROPERTIES] = json!({"property": properties});
+    }
+}

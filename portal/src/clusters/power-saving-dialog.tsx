@@ -1,0 +1,46 @@
+// The dialog for powering a cluster's idle hosts off.
+
+import { useState } from "react";
+import { parseWhole } from "../admin/draft.ts";
+import { Checkbox, Field } from "../components/field.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { changedFields, type ClusterView, powerSavingOf } from "./clusters.ts";
+import { patchRequest } from "./dialogs.tsx";
+
+const FIELDS = { reserve: ["hosts in reserve"] };
+/** The largest number that the request can carry. The host enforces the real limit. */
+const U16_MAX = 2 ** 16 - 1;
+
+export function PowerSavingDialog({ cluster, close }: { cluster: ClusterView; close: () => void }) {
+  const catalog = useCatalog();
+  const texts = catalog.clusters;
+  const [before] = useState(powerSavingOf(cluster));
+  const [isEnabled, setEnabled] = useState(before.power_off_idle_hosts);
+  const [reserve, setReserve] = useState(String(before.hosts_in_reserve));
+  const hosts = parseWhole(reserve, 0, U16_MAX);
+  const change =
+    hosts === null ? null : changedFields<Partial<typeof before>>(before, { power_off_idle_hosts: isEnabled, hosts_in_reserve: hosts });
+  return (
+    <FormDialog
+      title={texts.powerSavingOf(cluster.name)}
+      does={catalog.actions.save}
+      request={patchRequest(`${cluster.id}/power-saving`, change)}
+      fields={FIELDS}
+      close={close}
+    >
+      {(errorOf) => (
+        <>
+          <Checkbox label={texts.powerOffIdleHosts} value={isEnabled} change={setEnabled} means={texts.powerOffIdleHostsHelp} />
+          <Field
+            label={texts.hostsInReserve}
+            type="number"
+            value={reserve}
+            change={setReserve}
+            syntaxError={hosts === null ? catalog.inventory.wholeNumber : errorOf("reserve")}
+          />
+        </>
+      )}
+    </FormDialog>
+  );
+}
