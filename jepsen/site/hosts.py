@@ -17,6 +17,7 @@ SITE = Path("/run/site")
 IMAGES, DOMAINS, FILES = SITE / "images", SITE / "domains", SITE / "files"
 HOSTS = ("h1", "h2", "h3")
 API_PORT = 7443
+ENCRYPTION_VARIABLE = "QUORATE_TEST_ENCRYPTION"
 KVM_GET_API_VERSION = 0xAE00
 # Late elections suit a loaded machine. Frequent snapshots make a returning host install one.
 SETTINGS = """
@@ -103,6 +104,9 @@ class Hosts:
         self.connect(host)
         # The new /sys of `ip netns exec` has no cgroups.
         script = f"mount --bind {home}/boot /proc/sys/kernel/random/boot_id; exec sleep infinity >&-"
+        if "QUORATE_TEST_DM_CRYPT" in os.environ:
+            # The emulator of dm-crypt lists the devices of this boot there.
+            script = f"mount -t tmpfs tmpfs /sys/class/block; {script}"
         holder = subprocess.Popen(["ip", "netns", "exec", host, "sh", "-ec", script], stdout=subprocess.PIPE)
         assert holder.stdout
         holder.stdout.read()

@@ -1,5 +1,6 @@
 """One site with its model. Every command goes through `Session.command`, which runs all checks on its result."""
 
+import os
 import shlex
 import shutil
 from collections import Counter
@@ -15,7 +16,7 @@ from client import EXIT_PANIC, SKIPPED, Client, Outcome
 from disks import DiskModel
 from faults import FaultInjector
 from findings import Finding, Timeout, Unavailable, wait_until_clear
-from hosts import DOMAINS, HOSTS, SITE, Hosts
+from hosts import DOMAINS, ENCRYPTION_VARIABLE, HOSTS, SITE, Hosts
 from view import View, current_seq, read_view
 
 
@@ -80,6 +81,8 @@ class Session:
             kind = "--path" if domain == "ops-local" else "--shared"
             self.require(f"storage create {domain} {kind} {DOMAINS / domain}", "root@h2")
             self.require(f"storage set {domain} --critical 16MiB")
+            if ENCRYPTION_VARIABLE in os.environ:
+                self.require(f"storage set {domain} --encrypt true")
         self.require(f"repository create vault --directory {SITE}/vault")
         self.save_output("repository key vault", "vault.key")
         self.require(f"repository confirm vault --key-file {SITE}/vault.key")

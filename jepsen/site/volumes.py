@@ -4,6 +4,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 from client import Json
@@ -12,6 +13,8 @@ from hosts import DOMAINS, FILES, SITE
 
 UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 QEMU_IMG_LEAKS = 3
+DM_CRYPT = Path(__file__).resolve().parents[2] / "tools/tests/dm_crypt"
+LUKS_MAGIC = b"LUKS\xba\xbe"
 
 
 def volume_files() -> dict[str, Path]:
@@ -25,14 +28,40 @@ def volume_files() -> dict[str, Path]:
 
 
 def qemu_img(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(["qemu-img", *arguments], capture_output=True, text=True, check=False)
+    secret = ("--object", "secret,id=passphrase,data=mock")
+    return subprocess.run(["qemu-img", arguments[0], *secret, *arguments[1:]], capture_output=True, text=True, check=False)
+
+
+def domain_key(domain: str) -> str:
+    saved = FILES / f"key-{domain}"
+    for socket in SITE.glob("h?/run/hostd.sock") if not saved.exists() else ():
+        command = [f"{os.environ['QUORATE_PROGRAMS']}/quorate", "--socket", str(socket), "storage", "export-key", domain]
+        if (done := subprocess.run(command, capture_output=True, text=True, check=False)).returncode == 0:
+            saved.write_text(done.stdout)
+            break
+    return saved.read_text()
+
+
+def storage_node(path: Path) -> Json:
+    """The options that open a volume's image. cryptsetup unlocks an encrypted one, and QEMU decrypts it."""
+    if not path.name.endswith(LUKS_MAGIC.hex()):
+        return {"driver": "file", "filename": str(path), "locking": "off"}
+    state = FILES / f"luks-{path.name}"
+    if not state.exists():
+        state.mkdir()
+        command = [sys.executable, "-B", str(DM_CRYPT / "emulator.py"), "luks-node", str(path), str(state)]
+        done = subprocess.run(command, input=domain_key(path.parents[1].name), capture_output=True, text=True, check=False)
+        if done.returncode != 0:
+            raise Finding("disk/encryption", f"the key of its domain does not unlock {path}: {done.stderr.strip()}")
+        (state / "node").write_text(done.stdout)
+    return json.loads((state / "node").read_text())
 
 
 def read_disk(disk: Json, files: dict[str, Path], is_open: bool) -> bytes:
     """Opens each layer in the format that the log has for it."""
     node: Json | None = None
     for layer in reversed(disk["layers"]):
-        file = {"driver": "file", "filename": str(files[layer["id"]]), "locking": "off"}
+        file = storage_node(files[layer["id"]])
         is_raw = layer["allocation"] != "thin"
         node = {"driver": "raw", "file": file} if is_raw else {"driver": "qcow2", "file": file, "backing": node}
     image = f"json:{json.dumps(node)}"

@@ -695,6 +695,11 @@ pub enum Command {
     },
     Lun(Box<LunCommand>),
     PowerSaving(Box<PowerSavingCommand>),
+    /// See [`Command::encrypted_if`].
+    Encrypted {
+        project: Option<crate::ids::ProjectId>,
+        command: Box<CreatingCommand>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

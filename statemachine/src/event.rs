@@ -325,7 +325,7 @@ events! {
     106 DiskDefined level 11 { disk: DiskId, definition: StoredDisk }
     107 DiskRemoved level 11 { disk: DiskId, name: String }
     /// A volume was allocated, extended or rebased.
-    108 VolumeDefined level 11 { volume: VolumeId, definition: StoredVolume }
+    108 VolumeDefined level 11 max(|e| e.volume.feature_level()) { volume: VolumeId, definition: StoredVolume }
     /// A volume was deleted and its space freed.
     109 VolumeRemoved level 11 { volume: VolumeId }
     /// A snapshot was created, or its volumes were replaced.
@@ -703,6 +703,12 @@ events! {
     519 HostPowerSavingFailed level 13 { host: HostId, action: PowerAction }
     /// An operator took over a host that power saving had powered off. It stays in maintenance.
     520 HostPowerSavingEnded level 13 { host: HostId }
+    /// The default for the disks that are created on the domain or moved to it has changed.
+    530 DomainEncryptionChanged level 13 { domain: DomainId, name: String, by_default: bool }
+    /// The key of the domain's encrypted volumes was generated or supplied, or an import has found its fingerprint.
+    531 DomainKeyDefined level 13 { domain: DomainId, name: String, definition: crate::storage::DomainKey }
+    /// All volumes that the disk gets from now on are encrypted.
+    532 DiskEncryptionOrdered level 13 { disk: DiskId }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -913,6 +919,9 @@ impl Event {
             Event::StaleWriteRefused(e) => vec![domain(&e.domain), host(&e.host)],
             Event::DiskDefined(e) => vec![format!("disk/{}", e.disk)],
             Event::DiskRemoved(e) => vec![format!("disk/{}", e.disk)],
+            Event::DomainEncryptionChanged(e) => vec![domain(&e.domain)],
+            Event::DomainKeyDefined(e) => vec![domain(&e.domain)],
+            Event::DiskEncryptionOrdered(e) => vec![format!("disk/{}", e.disk)],
             Event::DiskRecreated(e) => vec![format!("disk/{}", e.disk)],
             Event::DiskOverwriteBegan(e) => vec![format!("disk/{}", e.disk)],
             Event::VolumeDefined(e) => vec![format!("volume/{}", e.volume)],

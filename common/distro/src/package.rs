@@ -7,6 +7,7 @@ use crate::Family;
 pub enum Package {
     Bzip2,
     Ceph,
+    Cryptsetup,
     DeviceMapper,
     FenceAgents,
     Gzip,
@@ -40,6 +41,7 @@ impl Package {
         let (debian, enterprise_linux) = match self {
             Package::Bzip2 => ("bzip2", "bzip2"),
             Package::Ceph => ("ceph-common", "ceph-common"),
+            Package::Cryptsetup => ("cryptsetup-bin", "cryptsetup"),
             Package::DeviceMapper => ("dmsetup", "device-mapper"),
             Package::FenceAgents => ("fence-agents", "fence-agents-all"),
             Package::Gzip => ("gzip", "gzip"),

@@ -120,6 +120,7 @@ fn an_event_is_read_back_from_the_stream_as_the_log_has_it() {
             Event::RecoveryCodesReplaced(replaced) => replaced.recovery_codes = vec![Sealed::default()],
             Event::SiteCertificateChanged(changed) => changed.certificate.key = Sealed::default(),
             Event::RepositoryDefined(defined) => defined.definition.key = Sealed::default(),
+            Event::DomainKeyDefined(defined) => defined.definition.secret = Some(Sealed::default()),
             Event::WebhookDefined(defined) => defined.webhook.secret = Sealed::default(),
             Event::LunDefined(defined) => defined.definition.secret = Some(Sealed::default()),
             Event::ImageSourceDefined(defined) => {

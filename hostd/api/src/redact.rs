@@ -23,6 +23,7 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         StateEntry::User(_, user) => clear(&mut user.password),
         StateEntry::Directory(_, directory) => clear(&mut Arc::make_mut(directory).secret),
         StateEntry::Domain(_, domain) => clear(&mut domain.secret),
+        StateEntry::DomainKey(_, key) => clear(&mut key.secret),
         StateEntry::Lun(_, lun) => clear(&mut lun.secret),
         StateEntry::ImageSource(_, source) => clear_urls(&mut source.settings),
         StateEntry::Repository(_, it) => clear(it.secret_access_key.iter_mut().chain([&mut it.key])),
@@ -142,6 +143,8 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         | StateEntry::DomainTrouble(..)
         | StateEntry::DomainReservations(..)
         | StateEntry::Registration(..)
+        | StateEntry::EncryptingDomain(..)
+        | StateEntry::EncryptedDisk(..)
         | StateEntry::Disk(..)
         | StateEntry::DiskName(..)
         | StateEntry::ImageVersion(..)
@@ -191,6 +194,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         Event::UserDefined(e) => clear(&mut e.definition.password),
         Event::DirectoryDefined(e) => clear(&mut Arc::make_mut(&mut e.directory).secret),
         Event::DomainDefined(e) => clear(&mut e.definition.secret),
+        Event::DomainKeyDefined(e) => clear(&mut e.definition.secret),
         Event::LunDefined(e) => clear(&mut e.definition.secret),
         Event::ImageSourceDefined(e) => clear_urls(&mut e.settings),
         Event::RepositoryDefined(e) => clear(e.definition.secret_access_key.iter_mut().chain([&mut e.definition.key])),
@@ -409,6 +413,8 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::HostRegistrationReported(_)
         | Event::HostEvicted(_)
         | Event::DiskDefined(_)
+        | Event::DomainEncryptionChanged(_)
+        | Event::DiskEncryptionOrdered(_)
         | Event::DiskRemoved(_)
         | Event::DiskRecreated(_)
         | Event::DiskOverwriteBegan(_)

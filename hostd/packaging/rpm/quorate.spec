@@ -20,7 +20,7 @@ Requires(post,preun,postun): coreutils, findutils, grep
 # An installer must unpack the policy before the scriptlet adds the module to it.
 OrderWithRequires: selinux-policy-targeted, policycoreutils
 Recommends: systemd, seabios-bin, seavgabios-bin, edk2-ovmf, swtpm, ipxe-roms-qemu, qemu-img, tzdata
-Recommends: nfs-utils, lvm2, iscsi-initiator-utils, device-mapper-multipath, ceph-common, xz, zstd, hwdata
+Recommends: nfs-utils, lvm2, iscsi-initiator-utils, device-mapper-multipath, ceph-common, cryptsetup, xz, zstd, hwdata
 Suggests: libguestfs, libguestfs-xfs, guestfs-tools, bzip2, lz4, openssh-clients
 
 %description

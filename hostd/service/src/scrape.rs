@@ -150,9 +150,18 @@ fn set_storage(metrics: &Metrics, host: &Host, state: &State) {
     metrics.storage_paths.reset();
     metrics.storage_stale_writes.reset();
     metrics.storage_registered.reset();
+    metrics.storage_encrypted_disks.reset();
     for (id, domain) in state.domains.iter() {
         let (name, Some(latency)) = (domain.name.as_str(), host.storage.latency(*id)) else { continue };
         metrics.storage_probe_seconds.with_label_values(&[name]).set(latency.as_secs_f64());
+        if state.domain_keys.contains(id) || state.encrypting_domains.contains(id) {
+            let found = hostd_api::storage::DomainEncryption::of(state, *id);
+            for (status, disks) in
+                [("encrypted", found.encrypted), ("partial", found.partial), ("unencrypted", found.unencrypted)]
+            {
+                metrics.storage_encrypted_disks.with_label_values(&[name, status]).set(disks.len() as i64);
+            }
+        }
         if state.domain_reservations.contains(id) {
             let is_registered = state.is_registered(*id, host.member.own()) && state.is_reserved(*id);
             metrics.storage_registered.with_label_values(&[name]).set(i64::from(is_registered));

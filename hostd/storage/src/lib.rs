@@ -5,7 +5,7 @@
 //!   (multipath).
 //! - [`ceph`]: mounts CephFS, maps RBD images, and blocklists the clients of other hosts.
 //! - [`store`]: a domain's on-disk layout. [`volumes`]: the connected domains, and their volumes as files or devices
-//!   ([`mapper`]).
+//!   ([`mapper`]). [`luks`]: the devices of encrypted volumes.
 //! - [`work`]: the tasks of a job attempt, mostly run by [`qemu_img`]. [`content`]: the guest-visible data of a disk,
 //!   for downloads and backups. [`checksum`] and [`qcow2_export`]: that data as a checksum and as a qcow2 file.
 //! - [`backup_worker`]: runs `quorate-backup`. [`disk_io`]: how that program reads and writes volumes.
@@ -36,6 +36,8 @@ mod footprint;
 pub mod import;
 pub mod iscsi;
 pub mod leases;
+mod loop_device;
+pub mod luks;
 pub mod lun;
 pub mod lvm;
 mod mapper;

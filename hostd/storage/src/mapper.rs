@@ -15,7 +15,7 @@ use crate::store::Piece;
 use crate::system::{BlockDevice, System};
 use crate::{PathContext, Result, lun};
 
-const DMSETUP: Program = Program { name: "dmsetup", package: distro::Package::DeviceMapper };
+pub(crate) const DMSETUP: Program = Program { name: "dmsetup", package: distro::Package::DeviceMapper };
 const SECTOR: u64 = 512;
 
 /// The devices of one domain on this host.

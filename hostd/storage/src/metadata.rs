@@ -349,7 +349,10 @@ mod tests {
         let found = Record::at(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/records/1")), 0).unwrap().unwrap();
         let (description, _) = found.body().unwrap().unwrap();
         let name = |item: &DomainRecord| match item {
-            DomainRecord::Volume(..) | DomainRecord::VmMetadata(..) | DomainRecord::BackupVolume(..) => None,
+            DomainRecord::Volume(..)
+            | DomainRecord::VmMetadata(..)
+            | DomainRecord::BackupVolume(..)
+            | DomainRecord::Encryption { .. } => None,
             DomainRecord::Disk(_, disk) => Some(disk.name.clone()),
             DomainRecord::Template(_, template) => Some(template.name.clone()),
             DomainRecord::Vm { name, spec, .. } => Some(format!("{name}, {} MiB", spec.memory_mib)),

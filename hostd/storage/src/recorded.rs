@@ -30,6 +30,7 @@ impl RecordedMetadata {
                 DomainRecord::Template(..)
                 | DomainRecord::Vm { .. }
                 | DomainRecord::VmMetadata(..)
+                | DomainRecord::Encryption { .. }
                 | DomainRecord::BackupVolume(..) => {}
             }
         }

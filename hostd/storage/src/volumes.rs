@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use statemachine::State;
@@ -14,6 +14,7 @@ use statemachine::storage::{Allocation, DomainId, StoredVolume, VolumeId, extent
 use crate::backup_mounts::BackupMounts;
 use crate::direct::DirectFile;
 use crate::error::ignore_kind;
+use crate::luks::{self, Container, CryptDevices, DomainKeys};
 use crate::mapper::Mapper;
 use crate::recorded::RecordedMetadata;
 use crate::store::{self, Store};
@@ -51,6 +52,8 @@ pub struct Volumes {
     stores: Mutex<BTreeMap<DomainId, Arc<Store>>>,
     /// One lock per domain, so that a hung domain blocks no other.
     mappers: Mutex<BTreeMap<DomainId, Arc<Mutex<Mapper>>>>,
+    crypt_devices: Mutex<BTreeMap<DomainId, Arc<Mutex<CryptDevices>>>>,
+    keys: OnceLock<Box<dyn DomainKeys>>,
     /// The last metadata record read from each domain.
     records: Mutex<BTreeMap<DomainId, Arc<RecordedMetadata>>>,
     /// In the directory `backups` beside `links`.
@@ -64,7 +67,17 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Volumes {
     pub fn new(links: PathBuf) -> Volumes {
         let backups = BackupMounts::new(links.with_file_name("backups"));
-        Volumes { links, backups, stores: Mutex::default(), mappers: Mutex::default(), records: Mutex::default() }
+        let (stores, mappers, crypt_devices, keys, records) = Default::default();
+        Volumes { links, backups, stores, mappers, crypt_devices, keys, records }
+    }
+
+    /// Only the first call has an effect.
+    pub fn unlock_with(&self, keys: Box<dyn DomainKeys>) {
+        self.keys.get_or_init(|| keys);
+    }
+
+    fn passphrase(&self, domain: DomainId, may_create: bool) -> Result<String> {
+        self.keys.get().ok_or(Error::Interrupted)?.passphrase(domain, may_create)
     }
 
     /// Registers a domain that was probed and matches the log.
@@ -101,21 +114,69 @@ impl Volumes {
         locked(&self.mappers).entry(domain).or_insert_with(|| Arc::new(Mutex::new(Mapper::of(domain)))).clone()
     }
 
-    /// The volume's file, or its device with all extents allocated so far.
+    fn crypt_devices(&self, domain: DomainId) -> Arc<Mutex<CryptDevices>> {
+        let new = || Arc::new(Mutex::new(CryptDevices::of(&self.links, domain)));
+        locked(&self.crypt_devices).entry(domain).or_insert_with(new).clone()
+    }
+
+    /// The volume's image: a file, or a device with all extents allocated so far.
     pub fn layer(&self, id: VolumeId, volume: &StoredVolume) -> Result<Layer> {
-        let (store, format) = (self.store(volume.domain)?, volume.allocation.format());
+        self.layer_named(id, id, volume)
+    }
+
+    /// Like [`Volumes::layer`], through devices that no guest has open.
+    pub(crate) fn private_layer(&self, id: VolumeId, volume: &StoredVolume) -> Result<Layer> {
+        // The end of the ID marks an encrypted volume.
+        let (random, own) = (uuid::Uuid::new_v4().as_u64_pair().0, id.0.as_u64_pair().1);
+        self.layer_named(VolumeId(uuid::Uuid::from_u64_pair(random, own)), id, volume)
+    }
+
+    fn layer_named(&self, name: VolumeId, id: VolumeId, volume: &StoredVolume) -> Result<Layer> {
+        let (container, format) = (self.container_named(name, id, volume)?, volume.allocation.format());
+        if !id.is_encrypted() {
+            return Ok(Layer { path: container, format });
+        }
+        let is_file = self.store(volume.domain)?.root().is_some();
+        let bytes = match format {
+            // The file is longer while a merge extends it, and what is not zeroed yet decrypts to noise.
+            DiskFormat::Raw if is_file => id.header_bytes() + volume.bytes,
+            DiskFormat::Raw | DiskFormat::Qcow2 => DirectFile::open(&container, false)?.bytes()?,
+        };
+        let (devices, fetch) = (self.crypt_devices(volume.domain), || self.passphrase(volume.domain, false));
+        // Waiting for the leader under the lock would delay the extension of other guests' volumes.
+        let is_open = locked(&devices).is_open(name);
+        let fetched = (!is_open).then(fetch).transpose()?;
+        let container = Container { path: &container, is_file, bytes };
+        Ok(Layer { path: locked(&devices).open(name, container, || fetched.map_or_else(fetch, Ok))?, format })
+    }
+
+    /// Writes the LUKS header of a new encrypted volume.
+    pub(crate) fn format(&self, id: VolumeId, volume: &StoredVolume) -> Result {
+        luks::format(&self.container(id, volume)?, id, &self.passphrase(volume.domain, true)?)
+    }
+
+    /// The file or device as it is on the storage, which for an encrypted volume has the header and the ciphertext.
+    pub fn container(&self, id: VolumeId, volume: &StoredVolume) -> Result<PathBuf> {
+        self.container_named(id, id, volume)
+    }
+
+    fn container_named(&self, name: VolumeId, id: VolumeId, volume: &StoredVolume) -> Result<PathBuf> {
+        let store = self.store(volume.domain)?;
         if let Some(file) = store.file(id) {
-            return Ok(Layer { path: store::regular(file)?, format });
+            return store::regular(file);
         }
         let all = store.pieces(&volume.extents, extents::bytes(&volume.extents))?;
         let pieces = match all.first().filter(|_| volume.allocation != Allocation::Thin) {
-            Some(first) => store.pieces(&volume.extents, volume.bytes.next_multiple_of(sector_bytes(first.device)?))?,
+            Some(first) => {
+                let image_bytes = volume.bytes.next_multiple_of(sector_bytes(first.device)?);
+                store.pieces(&volume.extents, id.header_bytes() + image_bytes)?
+            }
             None => all,
         };
-        Ok(Layer { path: locked(&self.mapper(volume.domain)).map(id, &pieces)?, format })
+        locked(&self.mapper(volume.domain)).map(name, &pieces)
     }
 
-    /// The size of the file or device of a raw volume. Creates no device.
+    /// The size of the file or device of a raw volume. Creates no device on LUNs.
     pub fn raw_bytes(&self, id: VolumeId, volume: &StoredVolume) -> Result<u64> {
         let store = self.store(volume.domain)?;
         match store.pieces(&volume.extents, 1)?.first() {
@@ -162,14 +223,14 @@ impl Volumes {
         full_chain(state, top)?.into_iter().map(link).collect()
     }
 
-    /// Checks that all layers exist and returns only the top, with its LUN in place of a device. Creating devices takes
-    /// seconds on a busy host.
+    /// Checks that all layers exist and returns only the top, with its LUN or its encrypted file in place of a device.
+    /// Creating devices takes seconds on a busy host.
     pub fn unmapped(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
         let layer = |(id, volume): (VolumeId, &StoredVolume)| {
             let store = self.store(volume.domain)?;
             match store.pieces(&volume.extents, 1)?.first() {
                 Some(piece) => Ok(Layer { path: piece.device.to_owned(), format: volume.allocation.format() }),
-                None => self.layer(id, volume),
+                None => Ok(Layer { path: self.container(id, volume)?, format: volume.allocation.format() }),
             }
         };
         let stored =
@@ -178,6 +239,9 @@ impl Volumes {
     }
 
     pub fn remove(&self, id: VolumeId, domain: DomainId) -> Result {
+        if id.is_encrypted() {
+            locked(&self.crypt_devices(domain)).close(id, true)?;
+        }
         match self.store(domain)?.file(id) {
             Some(file) => ignore_kind(ErrorKind::NotFound, fs::remove_file(&file).at("remove", &file))
                 .and_then(|()| store::sync_parent(&file)),
@@ -188,6 +252,7 @@ impl Volumes {
     /// Removes a domain's devices that have been `idle` and are not `kept`, then dangling symlinks and those of deleted
     /// volumes.
     pub fn tidy(&self, state: &State, domain: DomainId, idle: Duration, kept: &dyn Fn(VolumeId) -> bool) {
+        locked(&self.crypt_devices(domain)).tidy(idle, kept);
         locked(&self.mapper(domain)).tidy(idle, kept);
         for name in store::list(&self.links).unwrap_or_default() {
             let link = self.links.join(&name);

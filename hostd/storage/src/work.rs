@@ -83,8 +83,9 @@ impl Work<'_> {
             (Some(path), Allocation::Preallocated) if path.exists() => {
                 footprint::unallocated(&Layer { path, format: DiskFormat::Raw })?
             }
-            (Some(_), Allocation::Preallocated) => 0,
-            (Some(_), Allocation::Thin | Allocation::Sparse) => u64::MAX,
+            // An encrypted file is allocated only as it is written.
+            (Some(_), Allocation::Preallocated) if !id.is_encrypted() => 0,
+            (Some(_), _) => u64::MAX,
         };
         if limit > 0 {
             let reserve = self.reserve(target.domain)?;
@@ -106,7 +107,7 @@ impl Work<'_> {
         let chain = state.chain_of_disk(disk).into_iter().flatten().filter(|(_, volume)| volume.domain != domain);
         let needed = chain.map(|(id, volume)| match volume.allocation {
             Allocation::Preallocated => Ok(volume.bytes),
-            Allocation::Sparse if to_block => Ok(volume.bytes),
+            Allocation::Sparse if to_block || state.encrypting_domains.contains(&domain) => Ok(volume.bytes),
             Allocation::Sparse | Allocation::Thin => footprint::allocated(&self.volumes.layer(id, volume)?),
         });
         self.reserve(domain)?.check(needed.sum::<Result<u64>>()?)
@@ -144,6 +145,31 @@ impl Work<'_> {
         Ok(self.volumes.store(volume.domain)?.root().is_none())
     }
 
+    /// A device has a fixed size, and the parts that were never written do not read as zeros.
+    fn is_device(&self, id: VolumeId) -> Result<bool> {
+        Ok(id.is_encrypted() || self.is_block(&self.volume(id)?)?)
+    }
+
+    /// Makes a device at least `bytes` long. A qcow2 image in an encrypted file gets all the length that a guest with a
+    /// disk of `disk_bytes` can use, because nothing extends it later. The file is sparse, so that costs no space.
+    fn provide(&self, id: VolumeId, bytes: u64, disk_bytes: u64) -> Result {
+        let volume = self.volume(id)?;
+        let Some(path) = self.volumes.store(volume.domain)?.file(id) else {
+            let bytes = id.header_bytes() + bytes;
+            return if extents::bytes(&volume.extents) < bytes { self.permit.grow(id, bytes) } else { Ok(()) };
+        };
+        let image_bytes = match volume.allocation {
+            Allocation::Thin => bytes.max(disk_bytes) + disk_bytes / 8 + 64 * MIB,
+            Allocation::Preallocated | Allocation::Sparse => bytes,
+        };
+        let length = id.header_bytes() + image_bytes.next_multiple_of(BLOCK as u64);
+        let file = File::options().write(true).open(store::regular(path.clone())?).at("open", &path)?;
+        if file.metadata().at("measure", &path)?.len() < length {
+            file.set_len(length).and_then(|()| file.sync_all()).at("extend", &path)?;
+        }
+        Ok(())
+    }
+
     fn parent(&self, volume: &StoredVolume) -> Result<Option<(VolumeId, DiskFormat)>> {
         volume.parent.map(|parent| Ok((parent, self.volume(parent)?.allocation.format()))).transpose()
     }
@@ -153,15 +179,20 @@ impl Work<'_> {
     fn allocate(&self, id: VolumeId, bytes: u64, capacity: u64) -> Result<Layer> {
         self.watch(0)(0.0)?;
         let volume = self.volume(id)?;
-        match self.volumes.store(volume.domain)?.file(id) {
-            Some(path) => store::create_file(&path)?
+        if let Some(path) = self.volumes.store(volume.domain)?.file(id) {
+            store::create_file(&path)?
                 .set_len(capacity)
                 .at("create", &path)
-                .and_then(|()| store::sync_parent(&path))?,
-            None if extents::bytes(&volume.extents) < capacity => self.permit.grow(id, capacity)?,
-            None => {}
+                .and_then(|()| store::sync_parent(&path))?;
         }
-        self.volumes.layer(id, &StoredVolume { bytes, ..self.volume(id)? })
+        if self.is_device(id)? {
+            self.provide(id, capacity, bytes)?;
+        }
+        let volume = StoredVolume { bytes, ..self.volume(id)? };
+        if id.is_encrypted() {
+            self.volumes.format(id, &volume)?;
+        }
+        self.volumes.layer(id, &volume)
     }
 
     /// Allocates an uninitialized volume, which the caller writes from the first byte.
@@ -212,7 +243,10 @@ impl Work<'_> {
         let layer = self.allocate(id, bytes, if volume.allocation == Allocation::Thin { written } else { bytes })?;
         match volume.allocation {
             Allocation::Thin => qemu_img::create(&layer.path, bytes, self.parent(&volume)?, &self.watch(0))?,
-            _ if self.is_block(&volume)? => {
+            _ if self.is_device(id)? => {
+                if !self.is_block(&volume)? {
+                    self.reserve(volume.domain)?.check(bytes)?;
+                }
                 self.zero(&layer.path, written - written % BLOCK as u64..u64::MAX, false)?
             }
             Allocation::Preallocated => {
@@ -264,7 +298,7 @@ impl Work<'_> {
         let bound = files.map(|file| file.blocks() * 512).sum::<u64>().max(1);
         let watch = self.watch_space(id, size, bound, || Ok(qemu_img::measure(from, &self.watch(0))?.min(bound)))?;
         let layer = self.create(id, bytes, written)?;
-        qemu_img::convert(from, &Node::chain(std::slice::from_ref(&layer)), is_thin || !is_block, &watch)?;
+        qemu_img::convert(from, &Node::chain(std::slice::from_ref(&layer)), is_thin || !self.is_device(id)?, &watch)?;
         direct::sync(&layer.path).map(|()| bytes)
     }
 
@@ -293,7 +327,7 @@ impl Work<'_> {
         };
         let is_unshared =
             |path: &Path| path.symlink_metadata().is_ok_and(|it| it.is_file() && it.nlink() == 1) && !is_volume(path);
-        match (chain, self.volumes.store(volume.domain)?.file(to)) {
+        match (chain, self.volumes.store(volume.domain)?.file(to).filter(|_| !to.is_encrypted())) {
             ([only], Some(file))
                 if is_unshared(&only.path) && size >= volume.bytes && std::fs::hard_link(&only.path, &file).is_ok() =>
             {
@@ -313,7 +347,7 @@ impl Work<'_> {
             Allocation::Thin => self.allocate(to, volume.bytes, used)?,
             Allocation::Preallocated | Allocation::Sparse => self.create(to, used.max(volume.bytes), used)?,
         };
-        let is_zero = !self.is_block(&volume)?;
+        let is_zero = !self.is_device(to)?;
         qemu_img::convert(&Node::start_of(&source.path, used), &Node::single(&target.path, "raw"), is_zero, &watch)?;
         self.parent(&volume)?.map_or(Ok(()), |parent| qemu_img::rebase(&target.path, parent, &self.watch(0)))?;
         direct::sync(&target.path)
@@ -343,10 +377,11 @@ impl Work<'_> {
             lower.allocation == Allocation::Preallocated && footprint::unallocated(&chain[1])? == 0;
         let amplified = merge.amplified_bytes();
         let added = used_bytes(&chain[0])?.max(amplified);
-        if self.is_block(&lower)? && lower.allocation == Allocation::Thin {
+        if self.is_device(parent)? && lower.allocation == Allocation::Thin {
             let used = used_bytes(&chain[1])?;
             let full = upper.bytes + upper.bytes / 64;
-            self.permit.grow(parent, (used + added).min(full.max(used + amplified)) + upper.bytes / 4096 + MIB)?;
+            let needed = (used + added).min(full.max(used + amplified)) + upper.bytes / 4096 + MIB;
+            self.provide(parent, needed, upper.bytes)?;
             self.volumes.layer(parent, &self.volume(parent)?)?;
         }
         let measure = || Ok(footprint::of_commit(&chain, [upper.bytes, lower.bytes])?.max(amplified));
@@ -371,12 +406,14 @@ impl Work<'_> {
     pub fn lengthen(&self, child: VolumeId, id: VolumeId) -> Result {
         let lower = self.volume(id)?;
         let new = lower.bytes..self.volume(child)?.bytes;
-        let is_block = self.is_block(&lower)?;
-        if new.is_empty() || lower.allocation == Allocation::Thin || lower.allocation == Allocation::Sparse && !is_block
+        let is_device = self.is_device(id)?;
+        if new.is_empty()
+            || lower.allocation == Allocation::Thin
+            || lower.allocation == Allocation::Sparse && !is_device
         {
             return Ok(());
         }
-        if !is_block {
+        if !is_device {
             let path = self.volumes.layer(id, &lower)?.path;
             // An earlier attempt may have extended the file already.
             let old_end = DirectFile::open(&path, false)?.bytes()?;
@@ -387,9 +424,12 @@ impl Work<'_> {
             File::options().write(true).open(&path).and_then(|file| file.set_len(new.end)).at("extend", &path)?;
             return self.zero(&path, old_end..new.end, false);
         }
-        self.permit.grow(id, new.end)?;
-        let (longer, alias) = (StoredVolume { bytes: new.end, ..self.volume(id)? }, VolumeId(uuid::Uuid::new_v4()));
-        self.zero(&self.volumes.layer(alias, &longer)?.path, new, false)?;
+        if !self.is_block(&lower)? {
+            self.reserve(lower.domain)?.check(new.end - new.start)?;
+        }
+        self.provide(id, new.end, new.end)?;
+        let longer = StoredVolume { bytes: new.end, ..self.volume(id)? };
+        self.zero(&self.volumes.private_layer(id, &longer)?.path, new, false)?;
         self.volumes.layer(id, &longer).map(drop)
     }
 
@@ -433,7 +473,7 @@ impl Work<'_> {
         let exists =
             self.volumes.store(volume.domain)?.file(id).map_or(!volume.extents.is_empty(), |file| file.exists());
         if volume.wipe && exists {
-            let all = self.volumes.layer(id, &StoredVolume { allocation: Allocation::Thin, ..volume.clone() })?.path;
+            let all = self.volumes.container(id, &StoredVolume { allocation: Allocation::Thin, ..volume.clone() })?;
             // A file with another name is still in use. Opening it refreshes the link count that NFS has cached.
             if File::open(&all).and_then(|file| file.metadata()).at("find", &all)?.nlink() == 1 {
                 self.zero(&all, 0..u64::MAX, true)?;

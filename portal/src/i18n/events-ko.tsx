@@ -576,6 +576,10 @@ export const eventsInKorean: Record<string, Sentence> = {
   DiskDefined: ({ text, isNew }) => `${text("definition.name")} 디스크 ${saved(isNew)}`,
   DiskRemoved: ({ text }) => `${text("name")} 디스크 삭제`,
   DiskOverwriteBegan: ({ nameOf }) => `${named(nameOf("disk"), "디스크")} 직접 덮어쓰기 시작`,
+  DomainEncryptionChanged: ({ text }) =>
+    `${text("name")} 스토리지 도메인의 새 디스크 암호화 ${text("by_default") === "true" ? "사용" : "사용 안 함"}`,
+  DomainKeyDefined: ({ text }) => `${text("name")} 스토리지 도메인의 키 기록`,
+  DiskEncryptionOrdered: ({ nameOf }) => `${named(nameOf("disk"), "디스크")} 암호화 요청`,
   DiskRecreated: ({ nameOf }) => `백업에서 ${named(nameOf("disk"), "디스크")} 다시 생성`,
   VolumeDefined: ({ nameOf }) => `${named(nameOf("disk"), "디스크")}의 볼륨 저장`,
   VolumeRemoved: () => "볼륨 삭제",

@@ -624,7 +624,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "disk-needs-new-layer": "최상위 레이어 변경 중 호스트 장애가 발생하여 새 레이어가 필요합니다; `quorate job list --all`",
   "disk-backs-other": "디스크 {disk}이(가) 이 디스크의 스냅샷 위에 있는 오버레이입니다. 먼저 그 디스크를 삭제하거나 이동하십시오",
   "disk-not-overwritable": "UEFI 변수와 템플릿 디스크는 덮어쓸 수 없습니다",
-  "sparsify-fully-allocated": "사전 할당된 디스크이거나 LUN에 있는 raw 디스크입니다. 씬 복사본을 만드십시오; `quorate disk copy`",
+  "sparsify-fully-allocated": "사전 할당된 디스크이거나, 암호화되었거나 LUN에 있는 raw 디스크입니다. 씬 복사본을 만드십시오; `quorate disk copy`",
   "sparsify-needs-hard-disk": "ISO 이미지, UEFI 변수, 템플릿의 디스크는 공간을 회수할 수 없습니다",
   "sparsify-needs-stop": "가상 머신이 실행 중입니다. 먼저 중지하거나 게스트에서 `fstrim` 명령을 실행하십시오",
   "disk-not-resizable": "ISO 이미지, UEFI 변수, 템플릿 디스크는 크기를 바꿀 수 없습니다",
@@ -886,6 +886,10 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "spm-ineligible": "SPM은 실행 중이고 유지 보수 중이 아니며 SPM 우선순위가 0 이상이어야 합니다",
   "spm-outside-data-center": "SPM은 해당 데이터 센터의 호스트여야 합니다",
   "spm-priority-out-of-range": "-1(사용 안 함) 또는 0에서 10 사이여야 합니다",
+  "domain-key-differs": "도메인 키의 지문은 {fingerprint}이며 입력한 키와 다릅니다. 이 도메인에서 내보낸 키를 입력하십시오",
+  "domain-key-invalid": "키는 16진수 64자리입니다. 다음 명령의 출력을 입력하십시오: `quorate storage export-key`",
+  "domain-key-missing":
+    "이 사이트에 {domain} 스토리지 도메인의 키가 없습니다. 다음을 실행하십시오: `quorate storage import-key {domain} --key-file FILE`",
   "domain-not-reserved": "호스트가 아직 {domain} 스토리지 도메인의 LUN을 예약하지 않았습니다",
   "evicted-host-may-run":
     "스토리지에서 축출되었으며 아직 게스트를 실행 중일 수 있습니다. 호스트를 복구하거나, 꺼져 있다면 다음을 실행하십시오: `quorate host fence {host} --confirm-off`",

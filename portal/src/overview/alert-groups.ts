@@ -34,6 +34,7 @@ const CRITICAL = new Set([
   "no-leader",
   "overlay-unreachable",
   "site-certificate-expired",
+  "storage-key-missing",
   "storage-queueing",
   "storage-registration-failed",
   "storage-eviction-failed",

@@ -9,6 +9,7 @@ import type { DiskView } from "../disks.ts";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import type { Schema } from "../schemas.ts";
 import { StorageField } from "../vms/fields.tsx";
 import { DraftDialog } from "../vms/draft-dialog.tsx";
 import { Check, Select, Text } from "../vms/form.tsx";
@@ -38,6 +39,7 @@ export function DiskDetails({ disk, ...dialogProps }: Props) {
   const texts = catalog.vmDisks;
   const allocations: Partial<Record<string, string>> = texts.allocations;
   const yesNo = (value: boolean) => (value ? catalog.yes : catalog.no);
+  const encryption = useItem<Schema<"DiskEncryption">>(`/v1/disks/${disk.id}/encryption`).value?.status;
   return (
     <Dialog {...dialogProps} does={catalog.vmGuest.close} isReadOnly submit={() => Promise.resolve()}>
       <Facts
@@ -49,6 +51,7 @@ export function DiskDetails({ disk, ...dialogProps }: Props) {
           [texts.chain, disk.layers.map(({ id, allocation }) => <div key={id}>{allocations[allocation] ?? allocation}</div>)],
           [texts.shareable, yesNo(disk.shareable)],
           [texts.wipe, yesNo(disk.wipe)],
+          encryption ? [catalog.storage.encryption, catalog.storage.encryptionStatus[encryption]] : null,
           [texts.withVm, yesNo(disk.with_vm)],
           [catalog.id, <code key="id">{disk.id}</code>],
         ]}
@@ -60,7 +63,7 @@ export function DiskDetails({ disk, ...dialogProps }: Props) {
 export function CreateDisk(dialogProps: DialogBaseProps) {
   const catalog = useCatalog();
   const texts = catalog.vmDisks;
-  const initial = { name: "", sizeGib: "20", storage: "", allocation: "thin", shareable: false, wipe: false };
+  const initial = { name: "", sizeGib: "20", storage: "", allocation: "thin", shareable: false, wipe: false, encrypted: false };
   const request = ({ name, sizeGib, storage, ...options }: typeof initial) =>
     name ? post("/v1/disks", { name, bytes: diskBytes("sizeGib", sizeGib), ...(storage && { storage }), ...options }) : null;
   return (
@@ -73,6 +76,7 @@ export function CreateDisk(dialogProps: DialogBaseProps) {
           <Select form={form} name="allocation" label={texts.allocation} of={Object.entries(texts.allocations)} />
           <Check form={form} name="shareable" label={texts.shareable} />
           <Check form={form} name="wipe" label={texts.wipe} />
+          <Check form={form} name="encrypted" label={catalog.storage.encrypt} />
         </>
       )}
     </DraftDialog>
@@ -81,15 +85,16 @@ export function CreateDisk(dialogProps: DialogBaseProps) {
 
 export function CopyDisk({ disk, ...dialogProps }: Props) {
   const catalog = useCatalog();
-  const initial = { name: `${disk.name}-copy`, storage: "" };
-  const request = ({ name, storage }: typeof initial) =>
-    name ? post("/v1/disks", { name, copy_of: disk.id, ...(storage && { storage }) }) : null;
+  const initial = { name: `${disk.name}-copy`, storage: "", encrypted: false };
+  const request = ({ name, storage, encrypted }: typeof initial) =>
+    name ? post("/v1/disks", { name, copy_of: disk.id, ...(storage && { storage }), ...(encrypted && { encrypted }) }) : null;
   return (
     <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
           <Text form={form} name="name" label={catalog.columns.name} autoFocus />
           <StorageField form={form} none={catalog.vmDisks.sameDomain} />
+          <Check form={form} name="encrypted" label={catalog.storage.encrypt} />
         </>
       )}
     </DraftDialog>

@@ -10,6 +10,7 @@ import { type Catalog, useCatalog } from "../i18n/index.ts";
 import type { RowAction } from "./dialogs.tsx";
 import { AddLunsDialog, DeleteDomainDialog, EditDomainDialog, PortalsDialog } from "./domain-dialogs.tsx";
 import { domainPath, type DomainView, iscsiOf, isOnCeph } from "./domain-view.ts";
+import { EncryptionDialog, ExportKeyDialog, ImportKeyDialog } from "./encryption-dialogs.tsx";
 import { ReservationsDialog } from "./reservations-dialog.tsx";
 import { write } from "../api.ts";
 import { StatusIcon } from "../components/status.tsx";
@@ -121,6 +122,9 @@ export function domainActions(domain: DomainView, catalog: Catalog): RowAction[]
       dialog: (props) => <ReservationsDialog {...props} domain={domain} />,
     },
     iscsiOf(domain) !== null && { text: catalog.storage.setPortals, dialog: (props) => <PortalsDialog {...props} domain={domain} /> },
+    { text: catalog.storage.encryption, dialog: (props) => <EncryptionDialog {...props} domain={domain} /> },
+    { text: catalog.storage.exportKey, dialog: (props) => <ExportKeyDialog {...props} domain={domain} /> },
+    { text: catalog.storage.importKey, dialog: (props) => <ImportKeyDialog {...props} domain={domain} /> },
     status !== "Maintenance" && enter(catalog.actions.host.maintenance, "maintenance", catalog.storage.maintenanceMeans),
     status !== "Active" && enter(catalog.actions.host.activate, "active", texts.activateHelp),
     status !== "Detached" && enter(texts.detach, "detached", texts.detachHelp),

@@ -93,6 +93,22 @@ impl Command {
     /// Makes `project` the owner of what the command creates. This has no effect on a command that creates nothing, or
     /// that already names a project.
     pub fn in_project(self, project: ProjectId) -> Command {
+        match self {
+            Command::Encrypted { project: None, command } => Command::Encrypted { project: Some(project), command },
+            other => other.wrapped(|command| Command::InProject { project, command }),
+        }
+    }
+
+    /// Encrypts the disks that the command creates or fills, whatever the default of their domain.
+    pub fn encrypted_if(self, is_encrypted: bool) -> Command {
+        match self {
+            other if !is_encrypted => other,
+            Command::InProject { project, command } => Command::Encrypted { project: Some(project), command },
+            other => other.wrapped(|command| Command::Encrypted { project: None, command }),
+        }
+    }
+
+    fn wrapped(self, wrap: impl FnOnce(Box<CreatingCommand>) -> Command) -> Command {
         let command = match self {
             Command::VmDefine { name, cluster, spec, run_strategy } => {
                 CreatingCommand::VmDefine { name, cluster, spec: Box::new(spec), run_strategy }
@@ -110,6 +126,6 @@ impl Command {
             Command::KeepTpm { copy } => CreatingCommand::KeepTpm(copy),
             other => return other,
         };
-        Command::InProject { project, command: Box::new(command) }
+        wrap(Box::new(command))
     }
 }

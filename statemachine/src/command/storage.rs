@@ -230,6 +230,16 @@ pub enum StorageCommand {
         disk: DiskId,
         outcome: ImageRefreshOutcome,
     },
+    /// Whether the disks that are created on the domain or moved to it are encrypted. Level 13.
+    DomainSetEncryption {
+        domain: DomainId,
+        by_default: bool,
+    },
+    /// Gives a domain its first key, or supplies the one that it has. Level 13.
+    DomainSetKey {
+        domain: DomainId,
+        key: crate::storage::DomainKey,
+    },
 }
 
 /// `None` leaves a field unchanged.
@@ -295,6 +305,11 @@ pub enum StorageReport {
     Reservation {
         domain: DomainId,
         report: ReservationReport,
+    },
+    /// The host needs a key for the first encrypted volume of a domain, and has generated one. Level 13.
+    KeyCreated {
+        domain: DomainId,
+        key: crate::storage::DomainKey,
     },
 }
 

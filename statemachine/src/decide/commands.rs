@@ -140,6 +140,9 @@ command_table! {
     InProject { project, command }:
         level 13 max(composite::level_of(std::slice::from_ref(&**command))), role Authenticated
         => project::run_in(context, *project, command);
+    Encrypted { project, command }:
+        level 13 max(composite::level_of(std::slice::from_ref(&**command))), role Authenticated
+        => composite::encrypted(context, *project, command);
     KeepTpm { copy }: level 13 max(composite::level_of(std::slice::from_ref(copy))), role Authenticated
         => composite::keep_tpm(context, copy);
 

@@ -3,14 +3,18 @@
 use std::collections::HashSet;
 
 use super::{Context, Decided, decide_in, validate};
-use crate::command::{AtomicPart, Command, Request, VmCopy};
+use crate::command::{AtomicPart, Command, CreatingCommand, Request, VmCopy};
 use crate::event::{Event, PoolTpmPolicyChanged};
 use crate::evolve::{At, evolve};
+use crate::ids::ProjectId;
 use crate::reasons;
 use crate::rejection::Rejection;
 
 pub(super) fn is_composite(command: &Command) -> bool {
-    matches!(command, Command::Atomic { .. } | Command::InProject { .. } | Command::KeepTpm { .. })
+    matches!(
+        command,
+        Command::Atomic { .. } | Command::InProject { .. } | Command::KeepTpm { .. } | Command::Encrypted { .. }
+    )
 }
 
 pub(super) fn level_of<T: Clone + Into<Command>>(parts: &[T]) -> u32 {
@@ -45,6 +49,18 @@ pub(super) fn keep_tpm(context: &Context<'_>, copy: &VmCopy) -> Result<Decided, 
         }
     }
     Ok(decided)
+}
+
+pub(super) fn encrypted(
+    context: &Context<'_>,
+    project: Option<ProjectId>,
+    command: &CreatingCommand,
+) -> Result<Decided, Rejection> {
+    let context = Context { encrypts: true, ..*context };
+    match project {
+        Some(project) => super::project::run_in(&context, project, command),
+        None => decide_part(&context, command.clone().into()),
+    }
 }
 
 pub(super) fn decide_part(context: &Context<'_>, command: Command) -> Result<Decided, Rejection> {

@@ -27,6 +27,8 @@ pub(super) struct Context<'a> {
     pub(super) chosen_id: Option<ChosenId>,
     /// The project in which the request acts. `None` leaves new objects to their cluster or to the site.
     pub(super) project: Option<ProjectId>,
+    /// The disks that the request creates or fills must be encrypted.
+    pub(super) encrypts: bool,
 }
 
 impl<'a> Context<'a> {

@@ -101,7 +101,8 @@ impl Decided {
 
 /// Decides `request` as batch `seq` at `stamp`.
 pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Result<Decided, Rejection> {
-    let context = Context { state, request, seq, stamp, objections: &[], chosen_id: None, project: None };
+    let context =
+        Context { state, request, seq, stamp, objections: &[], chosen_id: None, project: None, encrypts: false };
     decide_in(context)
 }
 

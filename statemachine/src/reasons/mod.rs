@@ -28,6 +28,7 @@ macro_rules! reasons {
 
 mod backup;
 mod ceph;
+mod encryption;
 mod host;
 mod host_device;
 mod image_source;
@@ -52,6 +53,7 @@ mod vm_import;
 
 pub use self::backup::*;
 pub use self::ceph::*;
+pub use self::encryption::*;
 pub use self::host::*;
 pub use self::host_device::*;
 pub use self::image_source::*;
@@ -100,6 +102,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
     [
         backup::TABLE,
         ceph::TABLE,
+        encryption::TABLE,
         host::TABLE,
         host_device::TABLE,
         image_source::TABLE,

@@ -31,7 +31,7 @@ reasons! {
         "a host failed while changing its top layer, so it needs a new layer first; see `quorate job list --all`";
     disk_backs_other(disk: Word) = "disk {disk} is an overlay on one of its snapshots; delete or move that disk first";
     DISK_NOT_OVERWRITABLE = "UEFI variables and template disks cannot be overwritten";
-    SPARSIFY_FULLY_ALLOCATED = "it is preallocated, or raw on LUNs; make a thin copy with `quorate disk copy`";
+    SPARSIFY_FULLY_ALLOCATED = "it is preallocated, or raw and either encrypted or on LUNs; make a thin copy with `quorate disk copy`";
     SPARSIFY_NEEDS_HARD_DISK = "ISO images, UEFI variables and the disks of templates cannot be sparsified";
     SPARSIFY_NEEDS_STOP = "its VM is running; stop the VM first, or run `fstrim` in the guest";
     DISK_NOT_RESIZABLE = "ISO images, UEFI variables and template disks cannot be resized";

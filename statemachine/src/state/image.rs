@@ -451,4 +451,10 @@ maps! {
         [cascade Cluster];
     /// The hosts that power saving has powered off and not activated again. Level 13.
     PowerSavingHost: power_saving_hosts as "power_saving_host", HostId => super::PowerSavingHost [cascade Host];
+    /// The domains that encrypt new disks by default. Level 13.
+    EncryptingDomain: encrypting_domains as "encrypting_domain", DomainId => () [cascade Domain];
+    /// A key outlives its domain, whose data stays on the storage and may be imported again. Level 13.
+    DomainKey: domain_keys as "domain_key", DomainId => crate::storage::DomainKey [];
+    /// The disks that were ordered as encrypted. Others can be encrypted too. Level 13.
+    EncryptedDisk: encrypted_disks as "encrypted_disk", DiskId => () [cascade Disk];
 }

@@ -27,17 +27,28 @@ pub enum DomainRecord {
     Volume(VolumeId, StoredVolume),
     Disk(DiskId, StoredDisk),
     Template(TemplateId, Template),
-    Vm { id: VmId, name: String, spec: Arc<VmSpec> },
+    Vm {
+        id: VmId,
+        name: String,
+        spec: Arc<VmSpec>,
+    },
     Snapshot(VmId, SnapshotId, Snapshot),
     VmMetadata(VmId, VmMetadata),
     BackupVolume(VolumeId, super::BackupSource),
+    /// `fingerprint` is that of the domain's key, if it has one.
+    Encryption {
+        by_default: bool,
+        fingerprint: Option<String>,
+    },
 }
 
 impl DomainRecord {
     /// The feature level that a host needs to decode this item. A domain may have been written by a site at a higher level.
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
-            DomainRecord::Volume(..) | DomainRecord::Disk(..) => super::FEATURE_LEVEL,
+            DomainRecord::Volume(id, _) => id.feature_level(),
+            DomainRecord::Disk(..) => super::FEATURE_LEVEL,
+            DomainRecord::Encryption { .. } => super::ENCRYPTION_LEVEL,
             DomainRecord::VmMetadata(..) => INVENTORY_LEVEL,
             DomainRecord::BackupVolume(..) => crate::backup::FEATURE_LEVEL,
             DomainRecord::Snapshot(_, _, snapshot) if snapshot.is_checkpoint() => {
@@ -67,7 +78,10 @@ impl Description {
                 }
                 DomainRecord::Snapshot(_, _, snapshot) => named.extend(snapshot.all_volumes()),
                 DomainRecord::BackupVolume(id, _) => named.extend([*id]),
-                DomainRecord::Template(..) | DomainRecord::Vm { .. } | DomainRecord::VmMetadata(..) => {}
+                DomainRecord::Template(..)
+                | DomainRecord::Vm { .. }
+                | DomainRecord::VmMetadata(..)
+                | DomainRecord::Encryption { .. } => {}
             }
         }
         let disks: BTreeSet<_> = under.difference(&named).filter_map(|volume| owners.get(volume)).collect();
@@ -88,7 +102,10 @@ impl Description {
         let is_here =
             |spec: &VmSpec| disks_of(spec).any(|id| whole(&id).is_some_and(|it| it.content != DiskContent::Iso));
 
-        let mut items: Vec<_> = volumes().map(|(id, volume)| DomainRecord::Volume(*id, volume.clone())).collect();
+        let (by_default, key) = (state.encrypting_domains.contains(&id), state.domain_keys.get(&id));
+        let encryption = DomainRecord::Encryption { by_default, fingerprint: key.map(|key| key.fingerprint.clone()) };
+        let mut items: Vec<_> = (by_default || key.is_some()).then_some(encryption).into_iter().collect();
+        items.extend(volumes().map(|(id, volume)| DomainRecord::Volume(*id, volume.clone())));
         items.extend(
             volumes()
                 .filter_map(|(id, _)| Some(DomainRecord::BackupVolume(*id, state.backup_volumes.get(id)?.clone()))),

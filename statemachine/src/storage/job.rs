@@ -431,7 +431,7 @@ impl Source {
         }
     }
 
-    fn volume(&self) -> Option<VolumeId> {
+    pub(crate) fn volume(&self) -> Option<VolumeId> {
         match self {
             Source::Over(volume) | Source::Copy(volume) | Source::Layer(volume) => Some(*volume),
             Source::Changes(changes) => Some(changes.over),

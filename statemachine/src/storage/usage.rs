@@ -81,7 +81,9 @@ impl<'a> Usage<'a> {
             let child = self.state.volumes.get(id)?;
             let under = child.parent.filter(|parent| !self.named.contains(parent) && !self.busy.contains(parent))?;
             let parent = self.state.volumes.get(&under).filter(|_| self.needed.get(&under) == Some(&1))?;
-            let is_writable = !self.state.backup_volumes.contains(&under);
+            // A merge must not turn encrypted data into plain text.
+            let decrypts = id.is_encrypted() && !under.is_encrypted();
+            let is_writable = !self.state.backup_volumes.contains(&under) && !decrypts;
             (is_writable && (parent.disk, parent.domain) == (child.disk, child.domain))
                 .then_some((child.disk, *id, under))
         })

@@ -598,6 +598,7 @@ fn samples() -> Vec<Event> {
         statemachine::event::FailoverProfileChanged { profile: statemachine::state::FailoverProfile::Fast }.into(),
         statemachine::event::HostFailoverConfirmed { host, watchdog_timeout_ms: Some(5_000) }.into(),
     ])
+    .chain(crate::storage_simulation::encryption::sample_events())
     .chain(crate::storage_simulation::reservations::sample_events(host))
     .chain(world::power_saving::events(host))
     .collect()

@@ -280,6 +280,10 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "TemplateDomainLost",
         "TpmResetOrdered",
         "PoolTpmPolicyChanged",
+        // `storage_simulation::encryption`
+        "DomainEncryptionChanged",
+        "DomainKeyDefined",
+        "DiskEncryptionOrdered",
         // `storage_simulation::reservations`
         "DomainReservationsChanged",
         "HostRegistrationGranted",

@@ -149,6 +149,11 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             parts: vec![statemachine::command::AtomicPart::VmMetadata { vm, change: Default::default() }],
         },
         InventoryCommand::QuotaChange { cluster: ClusterId(1), change: Default::default() }.into(),
+        Command::from(statemachine::command::StorageCommand::DiskCreate {
+            disk: NewDisk::default(),
+            from: DiskOrigin::Blank,
+        })
+        .encrypted_if(true),
         Command::KeepTpm {
             copy: statemachine::command::VmCopy::Template {
                 name: text(),

@@ -52,6 +52,7 @@ GUESTFS = "needs libguestfs; tools/tests/cli/backup/files.rs runs it"
 SECOND_SITE = "needs a second site; tools/tests/cli/backup/standby.rs runs it"
 CEPH = "needs a Ceph cluster or GlusterFS"
 SAN = "needs iSCSI or Fibre Channel LUNs"
+DM_CRYPT = "needs dm-crypt; tools/tests/cli/storage/encryption.rs runs it"
 IOMMU = "needs an IOMMU and spare devices; the lab scenario `passthrough` runs it"
 LDAP = "needs an LDAP server"
 HOST_ROOT = "upgrades or reboots the machine"
@@ -793,6 +794,16 @@ def ceph(g: Guide) -> None:
     g.parse("storage create gluster", CEPH)
 
 
+def encryption(g: Guide) -> None:
+    g.site()
+    g.run("storage set")
+    g.run("storage export-key")
+    g.parse("disk create", DM_CRYPT)
+    g.run("storage encryption")
+    g.check("quorate storage encryption data", "encrypts new disks +yes")
+    g.parse("storage import-key", DM_CRYPT)
+
+
 def san(g: Guide) -> None:
     for command in ("create san", "create fast", "set-portals", "set fast", "extend", "grow"):
         g.parse(f"storage {command}", SAN)
@@ -1117,6 +1128,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
     scenario.__name__.replace("_", "-") + ".md": scenario
     for scenario in (
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
+        encryption,
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
         *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
         *(cpu_pinning, backup, restore_drills, site_restore, second_site, projects, host_devices),

@@ -40,6 +40,9 @@ struct Arguments {
     /// Directory for the disk images, which need up to 7 times the disk size
     #[arg(long, default_value = "target")]
     directory: PathBuf,
+    /// Overwrite two block devices of the disk size, and run the raw cases on them, beside fio only
+    #[arg(long, num_args = 2, value_names = ["FOR_VMM", "FOR_FIO"])]
+    overwrite_devices: Vec<PathBuf>,
     /// Size of a disk in MiB, a power of two
     #[arg(long, default_value_t = 1024)]
     disk_mib: u32,
@@ -67,7 +70,7 @@ fn main() -> Result<()> {
     }
     let disk_mib = arguments.disk_mib;
     ensure!(disk_mib.is_power_of_two() && disk_mib >= 8, "--disk-mib must be a power of two, and at least 8");
-    let mut cases = disk::cases(&arguments.directory, u64::from(disk_mib) << 20);
+    let mut cases = disk::cases(&arguments.directory, &arguments.overwrite_devices, u64::from(disk_mib) << 20);
     cases.extend(net::cases());
     ensure!(
         arguments.memory_mib > 0 && arguments.memory_mib % 16 == 0,

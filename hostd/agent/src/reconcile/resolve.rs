@@ -83,6 +83,17 @@ impl Resolver {
         }
     }
 
+    /// The loop device under an encrypted file turns an aborted NFS request and an exceeded quota into EIO. Neither must
+    /// reach the guest or drop a write.
+    fn pause_on_loop_errors(&self, disk: &mut Disk) {
+        let Some(((_, fold), id)) = self.site.as_ref().zip(DiskId::of_path(&disk.path)) else { return };
+        let fold = fold.borrow();
+        if fold.state.chain_of_disk(id).into_iter().flatten().any(|(id, it)| id.is_encrypted() && it.extents.is_empty())
+        {
+            disk.on_error = OnError::Stop;
+        }
+    }
+
     /// A discard would return the space of a preallocated disk to its domain, so the guest is not offered it.
     fn keep_preallocation(&self, disk: &mut Disk) {
         let Some(((_, fold), id)) = self.site.as_ref().zip(DiskId::of_path(&disk.path)) else { return };
@@ -255,6 +266,7 @@ impl Resolver {
         let luns = spec.disks.iter().map(|disk| self.direct_lun(spec, disk, access)).collect::<Result<Vec<_>, _>>()?;
         let (mut spec, mut allowed) = (spec.clone(), allowed.to_vec());
         spec.disks.iter_mut().for_each(|disk| self.pause_on_backup_errors(disk));
+        spec.disks.iter_mut().for_each(|disk| self.pause_on_loop_errors(disk));
         spec.disks.iter_mut().for_each(|disk| self.keep_preallocation(disk));
         for (disk, device) in spec.disks.iter_mut().zip(luns).filter_map(|(disk, lun)| Some((disk, lun?))) {
             disk.path = device.display().to_string();

@@ -101,7 +101,7 @@ fn grow(storage: &Storage, guest: &Guest<'_>, watched: &mut BTreeMap<VolumeId, W
                 let used = storage.volumes.layer(volume, top).and_then(|layer| used_bytes(&layer));
                 GrowthPolicy::new(sampled, used.unwrap_or(0).max(written))
             });
-            if let Some(bytes) = policy.sample(sampled, written, top) {
+            if let Some(bytes) = policy.sample(sampled, volume.header_bytes() + written, top) {
                 let result = storage.log.report_blocking(StorageReport::Grow { volume, bytes });
                 extended = result.is_ok().then(|| policy.headroom());
                 grown = result.and(grown);

@@ -18,6 +18,7 @@
 
 mod background_tasks;
 pub mod backup;
+mod encryption;
 mod growth;
 mod guest;
 mod leases;
@@ -151,6 +152,7 @@ impl Storage {
             member,
         });
         storage.resolver.storage.get_or_init(|| Arc::<Storage>::downgrade(&storage));
+        storage.volumes.unlock_with(Box::new(encryption::KeysFromLeader(Arc::downgrade(&storage))));
         storage
     }
 
@@ -311,6 +313,7 @@ impl Storage {
                 ));
             }
             alarms.extend(reservation::alarms(self, state, *id, name));
+            alarms.extend(encryption::alarm(self, *id, name));
             // Without any path, the domain has the alarm above.
             if let Some(paths) = self.paths(*id).filter(|paths| paths.is_degraded() && paths.active > 0) {
                 let host = state.hosts.get(&self.log.host()).map(|host| host.name.clone()).unwrap_or_default();

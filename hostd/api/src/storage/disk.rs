@@ -50,16 +50,21 @@ pub struct DiskRequest {
     /// Name or id of a disk.
     pub copy_of: Option<String>,
     /// Copy the content that `copy_of` has in this snapshot of its VM.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<String>,
     /// Create a thin overlay on the snapshot instead of a copy, if both are on one shared domain.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub overlay: bool,
+    /// Encrypt the disk even if its domain does not by default. The copy of an encrypted disk is always encrypted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
 }
 
 impl From<DiskCreate> for DiskRequest {
     fn from(body: DiskCreate) -> DiskRequest {
         let DiskCreate { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of } = body;
-        let (snapshot, overlay) = (None, false);
-        DiskRequest { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of, snapshot, overlay }
+        let newer = DiskRequest::default();
+        DiskRequest { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of, ..newer }
     }
 }
 

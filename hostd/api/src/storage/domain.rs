@@ -60,7 +60,10 @@ impl DomainFound {
                 }
                 DomainRecord::Disk(..) => found.disks += 1,
                 DomainRecord::Snapshot(..) => found.snapshots += 1,
-                DomainRecord::Volume(..) | DomainRecord::VmMetadata(..) | DomainRecord::BackupVolume(..) => {}
+                DomainRecord::Volume(..)
+                | DomainRecord::VmMetadata(..)
+                | DomainRecord::BackupVolume(..)
+                | DomainRecord::Encryption { .. } => {}
             }
         }
         found.vms.sort();

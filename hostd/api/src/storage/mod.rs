@@ -5,6 +5,7 @@
 mod content;
 mod disk;
 mod domain;
+mod encryption;
 pub mod find;
 pub mod frames;
 mod image_source;
@@ -19,6 +20,7 @@ mod template;
 pub use content::*;
 pub use disk::*;
 pub use domain::*;
+pub use encryption::*;
 pub use image_source::*;
 pub use job::*;
 pub use lun::*;

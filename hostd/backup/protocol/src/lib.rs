@@ -26,6 +26,9 @@ pub const PROJECT_KEY: &str = "project_id";
 /// The key in [`Manifest::definition`] with the id of the VM's cluster.
 pub const CLUSTER_KEY: &str = "cluster_id";
 
+/// The key in [`Manifest::definition`] that is `true` if a disk was encrypted, so that a restore encrypts the disks too.
+pub const ENCRYPTED_KEY: &str = "encrypted";
+
 /// A text that `Debug` does not print.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]

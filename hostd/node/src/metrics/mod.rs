@@ -84,6 +84,7 @@ metrics! {
     image_refresh_failed: IntGaugeVec["source"] = "quorate_image_refresh_failed", "1 if the last refresh of an image source has failed.";
     storage_bytes: IntGaugeVec["domain", "kind"] = "quorate_storage_bytes", "Size and free space of a storage domain.";
     storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the most degraded LUN of a block domain.";
+    storage_encrypted_disks: IntGaugeVec["domain", "status"] = "quorate_storage_encrypted_disks", "The disks on a domain by encryption status: encrypted, partial or unencrypted. Only for domains that have a key or encrypt by default.";
     storage_registered: IntGaugeVec["domain"] = "quorate_storage_registered", "1 if this host's key is on all LUNs of a block domain that uses reservations, and they are reserved.";
     storage_stale_writes: IntGaugeVec["domain"] = "quorate_storage_stale_writes", "Storage operations rejected because of a stale fencing token.";
 

@@ -14,6 +14,7 @@
 
 pub mod agents;
 pub mod checks;
+pub mod domain_keys;
 pub mod guest_documents;
 pub mod guest_secrets;
 mod kdump;

@@ -29,7 +29,7 @@ use crate::lease;
 use crate::member::Member;
 use crate::peer::kind;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 const MAX_ATTEMPTS: u32 = 5;
 
@@ -124,6 +124,8 @@ pub(crate) enum SecretsRequest {
     Lun(DiskId),
     /// Decrypt the user data or the unattend file of a VM, which every host shows to its admins.
     GuestDocument { document: GuestDocument, ciphertext: String },
+    /// Decrypt the key of a storage domain, whose volumes any host may open.
+    DomainKey(DomainId),
 }
 
 pub(crate) fn load_keys(member: &Member) -> Result<SecretKeys, String> {
@@ -317,6 +319,7 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
                 &sealed.ok_or("the storage domain has no CHAP password or Ceph key")?,
             )?)
         }
+        SecretsRequest::DomainKey(id) => serde_json::to_vec(&super::domain_keys::decrypt(member, id)?),
         SecretsRequest::Lun(id) => {
             let sealed = member.fold().state.luns.get(&id).and_then(|lun| lun.secret.clone());
             serde_json::to_vec(&open_named(

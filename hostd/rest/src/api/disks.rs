@@ -2,7 +2,9 @@
 
 use axum::Json;
 use hostd_api::read::ReadQuery;
-use hostd_api::storage::{DiskAdopt, DiskMove, DiskPatch, DiskPaths, DiskRequest, DiskResize, DiskView};
+use hostd_api::storage::{
+    DiskAdopt, DiskEncryption, DiskMove, DiskPatch, DiskPaths, DiskRequest, DiskResize, DiskView,
+};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 
@@ -29,6 +31,11 @@ routes! {
     }
     show(reader, disk: Path, query: Query<ReadQuery>) -> DocumentedAs(Item<DiskView>)
         => Json(disks::show(&reader, &disk, &query).await?);
+
+    /// Whether the disk and its snapshots are encrypted.
+    GET "/v1/disks/{disk}/encryption" [FilteredRead, VmCreate, VmEdit, DiskManage] { path_first: true }
+    encryption(reader, disk: Path, query: Query<ReadQuery>) -> Item<DiskEncryption>
+        => crate::operations::encryption::of_disk(&reader, &disk, &query).await?;
 
     /// Renames a disk, or sets whether it is wiped on deletion.
     PATCH "/v1/disks/{disk}" [ProjectWrite]

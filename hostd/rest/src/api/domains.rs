@@ -2,13 +2,15 @@
 
 use hostd_api::read::ReadQuery;
 use hostd_api::storage::{
-    DomainAdd, DomainExtend, DomainFound, DomainGrow, DomainImport, DomainPatch, DomainPortals, DomainRemove,
-    DomainReservations, DomainReservationsSet, DomainView, IscsiDiscovery, IscsiTargets,
+    DomainAdd, DomainEncryption, DomainEncryptionSet, DomainExtend, DomainFound, DomainGrow, DomainImport,
+    DomainPassphrase, DomainPatch, DomainPortals, DomainRemove, DomainReservations, DomainReservationsSet, DomainView,
+    IscsiDiscovery, IscsiTargets,
 };
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 
 use super::route::routes;
-use crate::operations::domains;
+use crate::operations::{domains, encryption};
 
 routes! {
     tag: "storage";
@@ -67,6 +69,26 @@ routes! {
     PUT "/v1/storage/{domain}/reservations" [Administer]
     set_reservations(writer, domain: Path, body: Body<DomainReservationsSet>) -> WriteResponse
         => domains::set_reservations(&writer, &domain, body.enabled).await?;
+
+    /// Whether the domain encrypts new disks, and which of its disks are encrypted.
+    GET "/v1/storage/{domain}/encryption" [Read]
+    encryption(reader, domain: Path, query: Query<ReadQuery>) -> Item<DomainEncryption>
+        => encryption::of_domain(&reader, &domain, &query).await?;
+
+    /// Sets whether the disks that are created on the domain or moved to it are encrypted.
+    PUT "/v1/storage/{domain}/encryption" [Administer]
+    set_encryption(writer, domain: Path, body: Body<DomainEncryptionSet>) -> WriteResponse
+        => encryption::set_default(&writer, &domain, body.by_default).await?;
+
+    /// Returns the key of the domain's encrypted volumes, and generates it if the domain has none.
+    POST "/v1/storage/{domain}/export-key" [Administer]
+    export_key(writer, domain: Path, _: Body<EmptyBody>) -> DomainPassphrase
+        => encryption::export_key(&writer, &domain).await?;
+
+    /// Supplies the key of an imported domain. Any other key than the one that the domain has is rejected.
+    PUT "/v1/storage/{domain}/key" [Administer]
+    import_key(writer, domain: Path, body: SecretBody<DomainPassphrase>(&domain)) -> WriteResponse
+        => encryption::import_key(&writer, &domain, body).await?;
 
     /// Discovers the iSCSI targets that a portal offers to the receiving host.
     POST "/v1/iscsi-discoveries" [Administer]

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use backup_protocol::{CLUSTER_KEY, LedgerEntry, Operation, PROJECT_KEY, Response};
+use backup_protocol::{CLUSTER_KEY, ENCRYPTED_KEY, LedgerEntry, Operation, PROJECT_KEY, Response};
 use futures::FutureExt;
 use statemachine::backup::{RecoveryPoint, Replica, is_plausible};
-use statemachine::command::{SavedVm, StandbyCommand};
+use statemachine::command::{Command, SavedVm, StandbyCommand};
 use statemachine::{State, VmId};
 
 use super::{RepositoryLink, Result, UNEXPECTED_RESPONSE};
@@ -121,6 +121,7 @@ async fn update(
             "this site lacks the VM's cluster or project; choose a cluster with `quorate standby add --cluster`".into(),
         );
     }
+    let is_encrypted = manifest.definition[ENCRYPTED_KEY] == true;
     let mut saved: Box<SavedVm> = serde_json::from_value(manifest.definition).map_err(|error| {
         format!(
             "cannot read the VM definition of backup {backup}: {error}; if a newer release made it, upgrade this site"
@@ -132,7 +133,8 @@ async fn update(
     let (label, claim) = (manifest.label, saved.replica.claim);
     let at_ms = at_ms.unwrap_or(label.at_ms);
     let point = RecoveryPoint { backup, claim, at_ms, was_running: label.consistency != "stopped" };
-    link.propose(StandbyCommand::Update { vm, name: label.vm_name, point, saved }).await.map(drop)
+    let update = Command::from(StandbyCommand::Update { vm, name: label.vm_name, point, saved });
+    link.propose(update.encrypted_if(is_encrypted)).await.map(drop)
 }
 
 /// The holder's newest backup, with the time for its recovery point. The log orders recovery points by time, so that is

@@ -167,8 +167,20 @@ async fn create_from(
         writer.reject_without_admin_cluster()?;
     }
     writer.reject_without_role(UserRole::Operator, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
-    let DiskRequest { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of, snapshot, overlay } =
-        body;
+    let DiskRequest {
+        name,
+        storage,
+        bytes,
+        allocation,
+        shareable,
+        wipe,
+        with_vm,
+        upload,
+        copy_of,
+        snapshot,
+        overlay,
+        encrypted,
+    } = body;
     if snapshot.is_some() && copy_of.is_none() || overlay && snapshot.is_none() {
         return Err(Problem::new(Code::BadRequest, "`overlay` requires `snapshot`, and `snapshot` requires `copy_of`"));
     }
@@ -181,12 +193,13 @@ async fn create_from(
     let is_copy = from.original().is_some();
     let create = |domain| {
         let disk = NewDisk { name, domain, bytes, allocation, shareable, wipe, with_vm };
-        match id {
+        let command = match id {
             Some(ChosenId(id)) => {
                 Command::from(InventoryCommand::CreateWithId { id, object: NewObject::Disk { disk, from } })
             }
             None => StorageCommand::DiskCreate { disk, from }.into(),
-        }
+        };
+        command.encrypted_if(encrypted)
     };
     match is_copy {
         true => writer.write(create(writer.domain_if_named(storage.as_deref()).await?)).await,

@@ -34,6 +34,7 @@ pub mod directories;
 pub mod disks;
 pub mod domains;
 pub mod drop_log;
+pub mod encryption;
 pub mod external_events;
 mod guest_secrets;
 pub mod guests;

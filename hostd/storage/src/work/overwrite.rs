@@ -114,7 +114,7 @@ impl RangeWriter<'_> {
         if !work.is_block(&volume)? {
             return work.check_space(volume.domain, added);
         }
-        let needed = work.used(self.id)? + added;
+        let needed = self.id.header_bytes() + work.used(self.id)? + added;
         if extents::bytes(&volume.extents) >= needed {
             return Ok(());
         }

@@ -78,6 +78,8 @@ impl Work<'_> {
         self.check_format(id)?;
         let layer = self.volumes.layer(id, &volume)?;
         let found = layer.virtual_bytes()?;
+        // The device of an encrypted raw file ends on a whole sector of its file system.
+        let may_be_larger = may_be_larger || id.is_encrypted() && volume.allocation != Allocation::Thin;
         let difference = if may_be_larger { bytes.saturating_sub(found) } else { bytes.abs_diff(found) };
         if difference >= SECTOR_BYTES {
             return mismatch(id, &format!("has {found} bytes instead of {bytes}"));

@@ -48,6 +48,7 @@ impl Work<'_> {
         let may_link = !target.wipe && bytes <= StoredDisk::MAX_BYTES && !self.has_other_writer(from, to);
         // The staged volume of an overwrite can be longer than its image.
         let may_link = may_link && self.volume(from)?.bytes == image.bytes;
+        let may_link = may_link && !from.is_encrypted() && !to.is_encrypted();
         if let Some(file) = self.volumes.store(target.domain)?.file(to).filter(|_| may_link) {
             let needs_no_conversion = match (target.allocation, image.format) {
                 (Allocation::Sparse, _) => is_raw,

@@ -89,7 +89,7 @@ impl Scanner {
         let tables = format!("{}\n{}", String::from_utf8_lossy(&mounts), attribute(self.root.join("proc/swaps")));
         let users = DeviceUsers { guest_devices, mount_fields: tables.split_whitespace().map(str::to_owned).collect() };
 
-        let luns = users.guest_devices.iter().flat_map(|it| self.lower_devices(it, self.is_volume(it)));
+        let luns = users.guest_devices.iter().flat_map(|it| self.luns_under(it));
         let mut used = BTreeSet::new();
         for lun in luns.collect::<BTreeSet<_>>().iter().filter(|lun| !self.is_used_by_host(lun, &users)) {
             let paths = self.lower_devices(lun, self.is_map(lun));
@@ -153,6 +153,14 @@ impl Scanner {
 
     fn is_map(&self, device: &str) -> bool {
         attribute(self.block(device, "dm/uuid")).starts_with("mpath-")
+    }
+
+    /// An encrypted volume consists of two stacked devices.
+    fn luns_under(&self, device: &str) -> Vec<String> {
+        match self.is_volume(device) {
+            true => self.lower_devices(device, true).iter().flat_map(|lower| self.luns_under(lower)).collect(),
+            false => vec![device.to_owned()],
+        }
     }
 
     /// The devices in the table of a stacked device, or else the device itself.

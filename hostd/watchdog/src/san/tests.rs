@@ -292,6 +292,15 @@ async fn a_map_that_the_host_uses_too_keeps_queueing() {
 }
 
 #[tokio::test]
+async fn the_session_under_an_encrypted_volume_is_found() {
+    let mut host = Host::new();
+    host.add_mapped("dm-5", "quorate_domain_volume", "", &["sdb"]);
+    host.add_volume(&["dm-5"]);
+    host.guest_is_expiring_at(90).await;
+    assert_eq!(host.recovery_timeout(), "10");
+}
+
+#[tokio::test]
 async fn an_offload_adapter_is_left_alone() {
     let mut host = Host::new();
     host.add_mapped("dm-0", "guests", "mpath-3600a", &["sdb"]);

@@ -24,7 +24,7 @@ const PACKAGES: &str = "systemd-sysv,udev,dbus,linux-image-cloud-amd64,initramfs
 
 /// The storage clients that apt would install, their servers, and the tools that the scenarios on these hosts need.
 const STORAGE: &str = ",qemu-utils,nfs-common,lvm2,open-iscsi,multipath-tools,nfs-kernel-server,tgt,e2fsprogs,python3,jq,\
-                       curl,openssh-client,restic";
+                       curl,openssh-client,restic,cryptsetup-bin";
 
 const CEPH: &str = ",ceph-common,glusterfs-server";
 

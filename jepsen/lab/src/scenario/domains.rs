@@ -53,6 +53,8 @@ pub enum Part {
     Ceph,
     /// One guest fences another with SCSI reservations on a multipath LUN.
     GuestReservations,
+    /// Encrypted disks on NFS and on a LUN, which cryptsetup opens and which hold no plain text.
+    Encryption,
     /// A deleted disk that is still open, and a guest whose host is falsely declared off.
     Leases,
     /// From create to delete on each type of domain.
@@ -76,7 +78,7 @@ pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()
     let has_any = |wanted: &[Part]| parts.is_empty() || wanted.iter().any(|part| parts.contains(part));
     if has_any(&[Part::Types, Part::Spm, Part::Import]) {
         script(stage, CLIENT_HOST, "add").await?;
-    } else if has_any(&[Part::Leases, Part::Snapshots, Part::Backup]) {
+    } else if has_any(&[Part::Leases, Part::Snapshots, Part::Backup, Part::Encryption]) {
         script(stage, CLIENT_HOST, "add basic").await?;
     }
     let is_wanted = |part: &&Part| parts.contains(part) || parts.is_empty() && **part != Part::Ceph;
@@ -90,6 +92,14 @@ pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()
             Part::Types => {
                 for domain in ["local-host2", "nfs4", "nfs3", "san", "iscsi"] {
                     script(stage, CLIENT_HOST, &format!("life {domain}")).await?;
+                }
+            }
+            Part::Encryption => {
+                // As in `prepare`: loading a module stops a host for seconds.
+                try_join_all(stage.hosts().map(|host| stage.sh(host, "modprobe -a dm_crypt loop xts aesni_intel")))
+                    .await?;
+                for domain in ["nfs4", "san"] {
+                    script(stage, CLIENT_HOST, &format!("encryption {domain}")).await?;
                 }
             }
             Part::Growth => script(stage, CLIENT_HOST, "fill").await?,

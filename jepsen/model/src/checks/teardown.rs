@@ -172,6 +172,8 @@ fn is_permanent(entry: &StateEntry) -> bool {
         | FenceDevices(..) | FenceDeviceChecks(..) | FailingFenceDevices(..) | PowerOrder(..) | StoppedService(..)
         | SuspendedWatchdog(..) | HostOverlay(..) | HostNetwork(..) | HostDevices(..) | VfCount(..)
         | HostCapabilities(..) | HostAddresses(..) | PathFailures(..) | HostNetworkOptions(..) => true,
+        // A deleted domain keeps its data, and may be imported again.
+        DomainKey(..) => true,
         // History.
         RemovedHost(..) | History(..) | Token(..) | Session(..) | TokenUser(..) | TokenCreator(..) | EndedJob(..)
         | TpmReset(..) | EndedBackupTask(..) | BackupGroup(..) | ExternalEventId(..) => true,

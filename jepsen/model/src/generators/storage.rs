@@ -23,6 +23,12 @@ generators! { draw;
         => {"domain": draw.domain_where(|it| it.place.is_block())?, "portals": ["192.0.2.201:3260"]};
     "Storage.DomainSetReservations" Infrastructure 2
         => {"domain": draw.domain_where(|it| it.place.is_block())?, "is_enabled": draw.flag()};
+    // A real site needs dm-crypt for encrypted volumes, and real keys.
+    "Storage.DomainSetEncryption" Infrastructure 2
+        => {"domain": draw.domain()?, "by_default": draw.flag() && !draw.world.is_real};
+    "Storage.DomainSetKey" Infrastructure 1 => {
+        "domain": draw.domain().filter(|_| !draw.world.is_real)?, "key": {"fingerprint": "0".repeat(32), "secret": "sealed"},
+    };
     "Storage.DomainChange" Infrastructure 6 => (match draw.domain_where(|it| it.phase != DomainPhase::Active) {
         Some(domain) => json!({"domain": domain, "change": {"phase": "active"}}),
         None => json!({"domain": draw.domain()?, "change": {
@@ -34,6 +40,8 @@ generators! { draw;
         => {"domain": draw.domain_where(|it| !it.is_attached())?, "data_center": draw.data_center()?};
 
     "Storage.DiskCreate" Tenant 16 => (new_disk(draw)?);
+    "Encrypted" Tenant 3
+        => {"command": {"Storage": {"DiskCreate": new_disk(draw).filter(|_| !draw.world.is_real)?}}};
     "Storage.DiskChange" Tenant 3 => {"disk": draw.disk()?, "name": draw.maybe(draw.name("disk")), "wipe": draw.flag()};
     "Storage.DiskResize" Tenant 4 => {"disk": draw.disk()?, "bytes": (4 + draw.below(12)) * MIB};
     "Storage.DiskSparsify" Tenant 3 => {"disk": draw.disk()?};

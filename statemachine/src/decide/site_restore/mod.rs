@@ -20,6 +20,7 @@ use crate::fold::Fold;
 use crate::ids::HostId;
 use crate::rejection::Rejection;
 use crate::state::{Fingerprint, State, StopMode};
+use crate::storage::{DomainId, DomainKey};
 
 /// Keeps a batch of users with many groups below the size limit.
 const BATCH_EVENTS: usize = 256;
@@ -60,6 +61,7 @@ const REVOCATIONS: &[Revocation] = &[
     guest_access::definitions,
     replicas,
     super::vm_import::after_site_restore,
+    domain_keys,
     luns,
 ];
 
@@ -110,6 +112,7 @@ impl SiteRestore<'_> {
                 objections: &[],
                 chosen_id: None,
                 project: None,
+                encrypts: false,
             };
             let mut events = rule(&context)?.events;
             network::addresses::reconcile(&context, &mut events)?;
@@ -160,11 +163,12 @@ const _: fn(&State) = |state| {
         vm_imports: _, further_addresses: _,
         luns: _,
         image_sources: _,
+        domain_keys: _,
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,
         host_devices: _, host_capabilities: _, vf_counts: _, device_bookings: _, path_failures: _, host_addresses: _,
-        host_network_options: _,
+        host_network_options: _, encrypting_domains: _, encrypted_disks: _,
         // No credential, trust or access.
         data_centers: _, clusters: _, removed_hosts: _, vm_names: _, remembered: _, guests: _, migrations: _, pauses: _,
         disk_faults: _, plugs: _, memory_targets: _, processors: _, migration_policies: _, shutdowns: _, setbacks: _,
@@ -246,6 +250,17 @@ fn image_sources(state: &State, newest: &State) -> Vec<Event> {
         (settings != known.settings).then(|| crate::event::ImageSourceDefined { name: name.clone(), settings }.into())
     };
     state.image_sources.iter().filter_map(revoke).collect()
+}
+
+/// The domains do not go back in time, so their import needs the newest keys.
+fn domain_keys(state: &State, newest: &State) -> Vec<Event> {
+    let is_new =
+        |(id, later): &(&DomainId, &DomainKey)| later.secret.is_some() && state.domain_keys.get(id) != Some(later);
+    let define = |(id, later): (&DomainId, &DomainKey)| {
+        let name = newest.domains.get(id).map_or_else(|| id.to_string(), |domain| domain.name.clone());
+        crate::event::DomainKeyDefined { domain: *id, name, definition: later.clone() }.into()
+    };
+    newest.domain_keys.iter().filter(is_new).map(define).collect()
 }
 
 /// The arrays do not go back in time, so a former target or CHAP password must not return.

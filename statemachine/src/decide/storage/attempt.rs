@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::draft::{Draft, state_error};
-use super::{RuleResult, job};
+use super::{RuleResult, encryption, job};
 use crate::event::{AttemptBegan, JobProgressed, VolumeDefined};
 use crate::ids::{HostId, Seq};
 use crate::mutant::{self, Mutant, SiteMutant};
@@ -12,8 +12,8 @@ use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Disk, Liveness, State};
 use crate::storage::usage::Usage;
 use crate::storage::{
-    Attempt, DiskContent, DiskId, DomainId, Job, JobId, JobStep, NewVolume, Progress, Source, StepEffect, StoredDisk,
-    StoredVolume, Task, VolumeId, extents, format_size, own_disks_of,
+    Allocation, Attempt, DiskContent, DiskId, DomainId, Job, JobId, JobStep, NewVolume, Progress, Source, StepEffect,
+    StoredDisk, StoredVolume, Task, VolumeId, extents, format_size, own_disks_of,
 };
 
 pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult {
@@ -85,7 +85,9 @@ fn hold(state: &State, job: &Job, disks: impl IntoIterator<Item = DiskId>, freez
 fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &StepEffect) -> RuleResult<Vec<Task>> {
     let mut tasks = Vec::new();
     let mut systems = Vec::new();
-    for NewVolume { disk, domain, allocation, bytes, source } in volumes.iter().cloned() {
+    for new in volumes {
+        let is_encrypted = encryption::is_required(&draft.state, new);
+        let NewVolume { disk, domain, allocation, bytes, source } = new.clone();
         let known = draft.disk(disk)?;
         let parent = match &source {
             Source::Over(under) => Some(*under),
@@ -98,7 +100,7 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &StepEffe
         }
         let definition =
             StoredVolume { domain, disk, parent, allocation, bytes, extents: Vec::new(), wipe: known.wipe };
-        let volume = allocate(draft, definition)?;
+        let volume = allocate(draft, definition, is_encrypted)?;
         // An empty overlay is space for the guest that writes to it.
         if parent.is_none() || matches!(source, Source::Layer(_)) {
             check_reserve(draft, domain)?;
@@ -136,12 +138,19 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &StepEffe
     Ok(tasks)
 }
 
-pub(super) fn allocate(draft: &mut Draft<'_>, mut definition: StoredVolume) -> RuleResult<VolumeId> {
-    let wanted = definition.first_bytes();
+pub(super) fn allocate(
+    draft: &mut Draft<'_>,
+    mut definition: StoredVolume,
+    is_encrypted: bool,
+) -> RuleResult<VolumeId> {
+    let volume = VolumeId(draft.new_id());
+    let volume = if is_encrypted { volume.marked_as_encrypted() } else { volume };
+    // A thin volume has more space than it needs at first.
+    let header_bytes = if definition.allocation == Allocation::Thin { 0 } else { volume.header_bytes() };
+    let wanted = definition.first_bytes() + header_bytes;
     if !extents::allocate(&draft.state, &mut definition, wanted) {
         return Err(full(draft, definition.domain, wanted)?);
     }
-    let volume = VolumeId(draft.new_id());
     draft.emit(VolumeDefined { volume, definition });
     Ok(volume)
 }
@@ -194,7 +203,9 @@ fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> RuleResult
     for (from, volume) in family(draft.base.state, disk).into_iter().filter(|(_, volume)| volume.domain != domain) {
         let parent = volume.parent.map(|parent| copies.get(&parent).copied().unwrap_or(parent));
         let parent = parent.filter(|_| !SiteMutant::MoveDropsBackingVolume.is_on());
-        let to = allocate(draft, StoredVolume { domain, disk, parent, extents: Vec::new(), ..volume.clone() })?;
+        let is_encrypted = from.is_encrypted() || draft.state.encrypts(disk, domain);
+        let copy = StoredVolume { domain, disk, parent, extents: Vec::new(), ..volume.clone() };
+        let to = allocate(draft, copy, is_encrypted)?;
         copies.insert(from, to);
         tasks.push(Task::CopyLayer { from, to });
     }

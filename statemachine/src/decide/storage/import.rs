@@ -134,6 +134,9 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
             draft.emit(crate::event::VmMetadataChanged { vm, metadata });
         }
         DomainRecord::BackupVolume(volume, source) => super::backup::live::import(draft, domain, volume, source)?,
+        DomainRecord::Encryption { by_default, fingerprint } => {
+            super::encryption::import(draft, domain, by_default, fingerprint)?;
+        }
         DomainRecord::Disk(..) | DomainRecord::Template(..) | DomainRecord::VmMetadata(..) => {}
     }
     Ok(())

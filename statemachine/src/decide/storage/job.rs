@@ -98,6 +98,7 @@ impl JobRequest {
         job.locks.iter().try_for_each(|disk| check_free(&draft.state, *disk))?;
         super::backup::live::check_job(&draft.state, &job)?;
         crate::decide::vm_import::check_job(&draft.state, &job)?;
+        super::encryption::order_for_job(draft, &job);
         let needs = needs(&draft.state, &job);
         job.domains.extend(domains(&draft.state, &job).into_iter().chain(needs.keys().copied()));
         job.ordered_ms = draft.base.clock_ms();
@@ -126,7 +127,8 @@ pub(super) fn check_space(draft: &Draft<'_>, volumes: Vec<NewVolume>) -> RuleRes
 fn needs(state: &State, job: &Job) -> BTreeMap<DomainId, u64> {
     let allocated = |new: &NewVolume| {
         let is_block = state.domains.get(&new.domain).is_some_and(|domain| domain.place.is_block());
-        let is_whole = new.allocation == Allocation::Preallocated || new.allocation == Allocation::Sparse && is_block;
+        let is_whole = new.allocation == Allocation::Preallocated
+            || new.allocation == Allocation::Sparse && (is_block || state.encrypts(new.disk, new.domain));
         if is_whole { new.bytes } else { 0 }
     };
     let mut needs = BTreeMap::new();

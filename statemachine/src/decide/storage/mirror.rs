@@ -51,7 +51,8 @@ pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) 
                     }
                 }
                 let copy = StoredVolume { domain, disk, parent: parent.or(volume.parent), ..volume.clone() };
-                let to = attempt::allocate(draft, copy)?;
+                // A mirror copies the files as they are.
+                let to = attempt::allocate(draft, copy, from.is_encrypted())?;
                 copy_of.insert(from, to);
                 copies.push(VolumeCopy { from, to });
             }

@@ -14,6 +14,7 @@ mod disk;
 mod disk_id;
 mod domain;
 mod draft;
+mod encryption;
 mod generation;
 mod image_source;
 mod import;
@@ -64,6 +65,9 @@ command_table! {
     DomainSetPortals { domain, portals }: level 12, role Admin => domain::set_portals(draft, *domain, portals);
     DomainGrow { domain, extents }: level 12, role Admin => domain::grow(draft, *domain, extents);
     DomainSetReservations { domain, is_enabled }: level 13, role Admin => reservation::set(draft, *domain, *is_enabled);
+    DomainSetEncryption { domain, by_default }: level 13, role Admin
+        => encryption::set_default(draft, *domain, *by_default);
+    DomainSetKey { domain, key }: level 13, role Admin => encryption::set_key(draft, *domain, key);
     DomainSweep { domain }: level 11, role Leader => domain::sweep(draft, *domain);
 
     DiskCreate { disk, from: from @ DiskOrigin::Blank }:
@@ -150,7 +154,8 @@ command_table! {
     JobCancel { job }:
         level 11, role AdminOrLeader, permission DiskManage if is_create_job(*job), scope job(*job)
         => job::cancel(draft, *job);
-    Report { host, report: report @ StorageReport::Reservation { .. } }: level 13, role Host(*host)
+    Report { host, report: report @ (StorageReport::Reservation { .. } | StorageReport::KeyCreated { .. }) }:
+        level 13, role Host(*host)
         => handle_report(draft, *host, report);
     Report { host, report }: level 11, role Host(*host) => handle_report(draft, *host, report);
 }
@@ -195,6 +200,7 @@ fn handle_report(draft: &mut Draft<'_>, host: HostId, report: &StorageReport) ->
         StorageReport::Grow { volume, bytes } => attempt::grow(draft, host, *volume, *bytes),
         StorageReport::Synchronized { token } => mirror::synchronized(draft, host, *token),
         StorageReport::Reservation { domain, report } => reservation::report(draft, host, *domain, report),
+        StorageReport::KeyCreated { domain, key } => encryption::offer_key(draft, *domain, key),
         StorageReport::Ended { token, outcome } => outcome::ended(draft, host, *token, outcome),
     }
 }

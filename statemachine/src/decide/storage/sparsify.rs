@@ -14,8 +14,8 @@ pub(super) fn order(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     if !known.is_resizable() {
         return reject(reasons::SPARSIFY_NEEDS_HARD_DISK);
     }
-    let is_raw_on_luns = volume.allocation != Allocation::Thin && draft.domain(volume.domain)?.place.is_block();
-    if is_raw_on_luns || draft.state.is_preallocated(disk) {
+    let is_device = draft.state.encrypts(disk, volume.domain) || draft.domain(volume.domain)?.place.is_block();
+    if is_device && volume.allocation != Allocation::Thin || draft.state.is_preallocated(disk) {
         return reject(reasons::SPARSIFY_FULLY_ALLOCATED);
     }
     if order.0.live {

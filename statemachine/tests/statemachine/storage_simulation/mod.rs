@@ -5,6 +5,7 @@
 //! expects. `QUORATE_SEEDS` sets the number of runs.
 
 mod ceph;
+pub mod encryption;
 mod image_sources;
 mod luns;
 mod medium;

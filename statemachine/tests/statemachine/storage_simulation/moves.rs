@@ -45,6 +45,17 @@ pub fn run_with_disk_operations(seed: u64) -> Checked<Vec<&'static str>> {
     })
 }
 
+/// Like [`run`], while the domains switch between encrypting new disks and not.
+pub fn run_with_encryption(seed: u64) -> Checked<Vec<&'static str>> {
+    run_moves(seed, |site, rng, number| match rng.below(40) {
+        0 => {
+            let (domain, by_default) = (rng.key(site.state().domains.iter())?, rng.toss());
+            site.user(StorageCommand::DomainSetEncryption { domain, by_default }).ok().map(drop)
+        }
+        _ => one_move(site, rng, number),
+    })
+}
+
 fn run_moves(seed: u64, step: fn(&mut Site, &mut Rng, u64) -> Option<()>) -> Checked<Vec<&'static str>> {
     let (mut site, mut rng) = (Site::new(), Rng(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof()));
     for number in 0..MOVES {

@@ -231,6 +231,7 @@ impl Site {
 
     pub fn check(&self) -> Checked {
         self.fault.clone()?;
+        super::encryption::check_tasks(self)?;
         for (vm, opened) in self.guests.iter().filter_map(|(vm, guest)| Some((vm, guest.opened.as_ref()?))) {
             let vm = opened.vms.get(vm).expect("it runs");
             let read = opened.disks.get(&disk_of(&vm.spec)).and_then(|disk| self.medium.read(opened, disk.top?));

@@ -57,7 +57,7 @@ fn running_and_fully_allocated_disks_and_iso_images_are_rejected() {
     assert_rejected(&mut site, StorageCommand::DiskSparsify { disk }, "stop the VM first");
     for (name, domain, allocation, from, why) in [
         ("full", NAS, Allocation::Preallocated, DiskOrigin::Blank, "preallocated"),
-        ("raw", SAN, Allocation::Sparse, DiskOrigin::Blank, "raw on LUNs"),
+        ("raw", SAN, Allocation::Sparse, DiskOrigin::Blank, "or on LUNs"),
         ("medium", NAS, Allocation::Sparse, DiskOrigin::BlankIso, "ISO images"),
     ] {
         let (domain, allocation) = (Some(domain), Some(allocation));

@@ -185,5 +185,10 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
         C::DiskRemoveWithSnapshots { disk },
         C::DomainSetReservations { domain, is_enabled: true },
         C::DiskSparsify { disk },
+        C::DomainSetEncryption { domain, by_default: true },
+        C::DomainSetKey {
+            domain,
+            key: statemachine::storage::DomainKey { fingerprint: "a".repeat(32), secret: Some(Default::default()) },
+        },
     ]
 }

@@ -14,7 +14,7 @@ const STATIC_FROM: usize = 6 << 20;
 const NAMES: [&str; 2] = ["n1", "n2"];
 
 /// The leader, which nothing happens to, and the hosts of the local domains `one` and `two`.
-fn three_hosts(dir: &TestDir) -> (Host, [Host; 2]) {
+pub(super) fn three_hosts(dir: &TestDir) -> (Host, [Host; 2]) {
     let leader = dir.site("n0");
     let hosts = [("n1", "one"), ("n2", "two")].map(|(name, domain)| {
         let host = dir.host_without_cgroups(name);
@@ -27,7 +27,7 @@ fn three_hosts(dir: &TestDir) -> (Host, [Host; 2]) {
 }
 
 /// Waits until no migration or job is left and the guest is up. Returns the index of its host.
-fn settle(leader: &Host) -> usize {
+pub(super) fn settle(leader: &Host) -> usize {
     let mut vm = serde_json::Value::Null;
     until("the guest is up, and its storage is idle", || {
         vm = leader.json("vm show web")["item"].take();

@@ -5,6 +5,7 @@ mod backups;
 mod boot_media;
 mod changed_domain;
 mod disks;
+mod encryption;
 mod firmware;
 mod formats;
 mod generation_id;

@@ -60,6 +60,8 @@ impl Image {
 
 pub struct Images {
     parent: PathBuf,
+    /// The devices that replace the raw image and its copy for fio.
+    raw_devices: Vec<PathBuf>,
     bytes: u64,
     created: RefCell<HashMap<ImageKind, Rc<Image>>>,
     slow_storage: OnceCell<SlowStorage>,
@@ -67,9 +69,9 @@ pub struct Images {
 }
 
 impl Images {
-    pub fn new(parent: &Path, bytes: u64) -> Self {
+    pub fn new(parent: &Path, raw_devices: &[PathBuf], bytes: u64) -> Self {
         let (created, slow_storage, directory) = Default::default();
-        Self { parent: parent.to_owned(), bytes, created, slow_storage, directory }
+        Self { parent: parent.to_owned(), raw_devices: raw_devices.to_vec(), bytes, created, slow_storage, directory }
     }
 
     pub fn get(&self, kind: ImageKind) -> Result<Rc<Image>> {
@@ -95,6 +97,14 @@ impl Images {
                 // Cached pages would make each direct write invalidate them.
                 file.sync_all()?;
                 fadvise(&file, 0, None, Advice::DontNeed)?;
+                for device in &self.raw_devices {
+                    tool::run(qemu_img("convert -n -f raw -O raw -t none").arg(&path).arg(device))?;
+                }
+                for (device, link) in self.raw_devices.iter().zip([path.clone(), path.with_extension("fio")]) {
+                    let new = path.with_extension("new");
+                    std::os::unix::fs::symlink(device.canonicalize()?, &new)
+                        .and_then(|()| std::fs::rename(new, link))?;
+                }
                 Ok(Image::new(&[&path], DiskFormat::Raw, bytes, |_| Expected::AnyTag))
             }
             ImageKind::Allocated => {

@@ -10,7 +10,7 @@ mod load;
 mod qemu;
 pub mod slow_storage;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -66,8 +66,8 @@ enum IoEngine {
     Threads,
 }
 
-pub fn cases(directory: &Path, disk_bytes: u64) -> Vec<Case> {
-    let images = Rc::new(Images::new(directory, disk_bytes));
+pub fn cases(directory: &Path, raw_devices: &[PathBuf], disk_bytes: u64) -> Vec<Case> {
+    let images = Rc::new(Images::new(directory, raw_devices, disk_bytes));
     let case = |(name, kind, load): (&str, ImageKind, Load), engine: IoEngine| {
         let side = |name, measure: fn(&Image, Load, Duration, IoEngine) -> Result<Sample>| {
             let images = Rc::clone(&images);
@@ -79,6 +79,7 @@ pub fn cases(directory: &Path, disk_bytes: u64) -> Vec<Case> {
             })
         };
         let mut peers = vec![side("qemu", measure_qemu)];
+        peers.retain(|_| kind != ImageKind::Raw || raw_devices.is_empty());
         if kind == ImageKind::Raw && !load.flushes && engine == IoEngine::Uring {
             peers.push(side("fio", |image, load, duration, _| fio::measure(image, load, duration)));
         }

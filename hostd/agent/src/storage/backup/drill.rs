@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use backup_protocol::{Operation, Request, Response};
 use statemachine::backup::{Drill, DrillCheck};
-use statemachine::command::{BackupCommand, DrillReport};
+use statemachine::command::{BackupCommand, Command, DrillReport};
 use statemachine::reasons;
 use statemachine::{Fold, Seq, State, VmId};
 use storage::backup_worker::{self, Supervisor, WorkerError};
@@ -59,14 +59,14 @@ impl DrillStep<'_> {
     fn run(&self) {
         let report = self.check().and_then(|()| match self.drill.guest {
             None => self.read_definition(),
-            Some(guest) => self.check_guest(guest),
+            Some(guest) => self.check_guest(guest).map(|report| (report, false)),
         });
-        match report.and_then(|report| self.report(&report)) {
+        match report.and_then(|(report, is_encrypted)| self.report(&report, is_encrypted)) {
             Ok(()) => return,
             Err(Error::Interrupted) => {}
             Err(why) => {
                 let failure = Some(text::detail(&why.to_string()));
-                let _ = self.report(&DrillReport::Ended { failure, has_screenshot: false });
+                let _ = self.report(&DrillReport::Ended { failure, has_screenshot: false }, false);
             }
         }
         self.storage.log.pause(POLL_INTERVAL);
@@ -77,18 +77,19 @@ impl DrillStep<'_> {
         is_current.then_some(()).ok_or(Error::Interrupted)
     }
 
-    fn report(&self, report: &DrillReport) -> Result {
+    fn report(&self, report: &DrillReport, is_encrypted: bool) -> Result {
         let (log, vm, drill) = (&self.storage.log, self.vm, self.drill.id);
         loop {
             let command = BackupCommand::DrillReport { host: log.host(), vm, drill, report: report.clone() };
-            match log.wait(log.clone().propose(command.into()))? {
+            match log.wait(log.clone().propose(Command::from(command).encrypted_if(is_encrypted)))? {
                 Err(Error::Interrupted) if log.pause(POLL_INTERVAL) => self.check()?,
                 result => return result.map(drop),
             }
         }
     }
 
-    fn read_definition(&self) -> Result<DrillReport> {
+    /// Also returns whether the backup is of encrypted disks.
+    fn read_definition(&self) -> Result<(DrillReport, bool)> {
         let Drill { repository, backup, .. } = &self.drill;
         let request = Request {
             access: super::access(self.storage, repository)?,
@@ -98,14 +99,16 @@ impl DrillStep<'_> {
             Supervisor { idle_timeout: IDLE_TIMEOUT, on_progress: &|_| self.check(), on_read_complete: &|| Ok(()) };
         let definition = match backup_worker::run(&request, &supervisor) {
             Ok(Response::Manifest { manifest, .. }) => {
-                serde_json::from_value(manifest.definition).map_err(|error| error.to_string())
+                let is_encrypted = manifest.definition[backup_protocol::ENCRYPTED_KEY] == true;
+                let saved = serde_json::from_value(manifest.definition).map_err(|error| error.to_string());
+                saved.map(|saved| (DrillReport::Definition(saved), is_encrypted))
             }
             Ok(_) => Err("the backup worker's response does not fit the request".to_owned()),
             Err(WorkerError::Stopped(error)) => return Err(error),
             Err(error) => Err(error.to_string()),
         };
         let failed = |why: String| Error::Refused(reasons::backup_unreadable(&repository, &why));
-        definition.map(DrillReport::Definition).map_err(failed)
+        definition.map_err(failed)
     }
 
     fn check_guest(&self, guest: VmId) -> Result<DrillReport> {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use backup_protocol::{
-    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, GroupLabel, HISTORY_KEY, InputLayer, KIND_KEY, Label, Manifest,
-    ManifestDisk, OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice,
+    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, ENCRYPTED_KEY, GroupLabel, HISTORY_KEY, InputLayer, KIND_KEY,
+    Label, Manifest, ManifestDisk, OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice,
 };
 use hostd_api::backup::global_id;
 use hostd_node::guest_documents;
@@ -64,6 +64,9 @@ pub(super) fn of(
     let mut definition = serde_json::to_value(saved).map_err(|error| Error::Refused(error.to_string()))?;
     definition[CLUSTER_KEY] = state.vms.get(&vm).map(|it| global_id(state, it.cluster.0)).into();
     definition[PROJECT_KEY] = state.project_of_vm(vm).map(|it| global_id(state, it.0)).into();
+    if checkpoint.volumes.values().any(|top| state.has_encrypted_layer(*top)) {
+        definition[ENCRYPTED_KEY] = true.into();
+    }
     if let Some(history) = state.histories.values().next_back() {
         definition[HISTORY_KEY] = history.to_string().into();
     }
@@ -106,6 +109,9 @@ pub(super) fn of_object(
     definition[KIND_KEY] = serde_json::json!(kind);
     definition[OBJECT_KEY] = serde_json::to_value(&saved).map_err(|error| Error::Refused(error.to_string()))?;
     definition[PROJECT_KEY] = owner.map(|it| global_id(state, it.0)).into();
+    if saved.disks().iter().filter_map(|(id, _)| state.disks.get(id)?.top).any(|top| state.has_encrypted_layer(top)) {
+        definition[ENCRYPTED_KEY] = true.into();
+    }
     // The object can change between two attempts that both store a backup, so the seq of the task would not order them.
     let attempt = state.backup_tasks.get(&task).and_then(|it| it.attempt()).ok_or(Error::Interrupted)?.token;
     definition[PROVENANCE_KEY] = serde_json::json!(retention::provenance(state, attempt, schedule.as_deref()));

@@ -1,5 +1,6 @@
 //! Serves the target's mirror connection on the source host.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,8 +77,20 @@ fn send(storage: &Storage, state: &State, vm: VmId, migration: &Migration, remot
     let files = copies.iter().map(|copy| file(storage, state, &spec, copy.from)).collect();
     let limits =
         Limits { downtime: Duration::from_millis(policy.downtime_ms), bytes_per_second: policy.bytes_per_second };
+    let header_bytes = spec.disks.iter().filter_map(|disk| {
+        let top = state.disks.get(&DiskId::of_path(&disk.path)?)?.top?;
+        Some((disk.id.clone(), top.header_bytes()))
+    });
+    let header_bytes = header_bytes.collect();
     // Random, so that a second connection invalidates the first instead of taking some of its dirty ranges.
-    let mut vmm = Vmm { guest, connection: None, migration: migration.id, session: rand::random(), logged: Vec::new() };
+    let mut vmm = Vmm {
+        guest,
+        connection: None,
+        migration: migration.id,
+        session: rand::random(),
+        logged: Vec::new(),
+        header_bytes,
+    };
     mirror::send(&mut link, files, &mut vmm, limits)
 }
 
@@ -89,7 +102,7 @@ fn file(storage: &Storage, state: &State, spec: &VmSpec, id: VolumeId) -> Result
         None if spec.uefi_variables.as_deref().is_some_and(is_top) => Changes::Unlogged,
         None => Changes::Never,
     };
-    Ok(SourceFile { path: storage.volumes.layer(id, volume)?.path, changes })
+    Ok(SourceFile { path: storage.volumes.container(id, volume)?, changes })
 }
 
 fn failed(why: impl std::fmt::Display) -> Error {
@@ -103,6 +116,8 @@ struct Vmm<'a> {
     migration: MigrationId,
     session: u64,
     logged: Vec<String>,
+    /// For each disk, where the image whose offsets the VMM reports starts in its file.
+    header_bytes: BTreeMap<String, u64>,
 }
 
 impl Vmm<'_> {
@@ -130,7 +145,11 @@ impl RunningGuest for Vmm<'_> {
             let ranges: Vec<(u64, u64)> = self.connection()?.answer(take).map_err(failed)?;
             all.extend(ranges.iter().map(|(start, end)| *start..*end));
             if ranges.len() < MAX_DIRTY_RANGES {
-                return Ok(all);
+                let offset = self.header_bytes.get(disk).copied().unwrap_or(0);
+                return Ok(all
+                    .into_iter()
+                    .map(|range| range.start + offset..range.end.saturating_add(offset))
+                    .collect());
             }
         }
     }

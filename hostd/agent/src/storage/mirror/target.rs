@@ -102,7 +102,8 @@ fn file(storage: &Storage, state: &State, copy: VolumeCopy) -> Result<TargetFile
         parent: original
             .parent
             .zip(volume.parent)
-            .filter(|(from, to)| from != to)
+            // The header of an encrypted image is changed after the copy.
+            .filter(|(from, to)| from != to && !copy.to.is_encrypted())
             .map(|(from, to)| VolumeCopy { from, to }),
     })
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use backup_protocol::{BackupInfo, OBJECT_KEY, PROJECT_KEY};
+use backup_protocol::{BackupInfo, ENCRYPTED_KEY, OBJECT_KEY, PROJECT_KEY};
 use hostd_api::Problem;
 use hostd_api::backup::{
     BackupCreateRequest, BackupRestore, ObjectBackupStatus, RestoreMode, RestoreResponse, global_id,
@@ -124,6 +124,7 @@ pub(super) async fn restore(
     }
     let on_domain = |domain| {
         let command = Command::from(BackupCommand::ObjectRestore(Box::new(ObjectRestoreOrder { domain, ..order })));
+        let command = command.encrypted_if(definition[ENCRYPTED_KEY] == true);
         match project {
             Some(project) => command.in_project(project),
             None => command,

@@ -154,10 +154,10 @@ pub async fn restore_with(
         origin.check_same_owner(&fold.state, &info.label, writer.vm(&name).await?)?;
     }
     let backup = info.id;
-    let is_live = body.live;
+    let (is_live, is_encrypted) = (body.live, definition[backup_protocol::ENCRYPTED_KEY] == true);
     let command = |vm, target| {
         let order = Box::new(RestoreOrder { repository, backup, vm, target });
-        writer.copy_command(VmCopy::Restore { order, is_live }, keep_tpm)
+        writer.copy_command(VmCopy::Restore { order, is_live }, keep_tpm).encrypted_if(is_encrypted)
     };
     if body.mode == RestoreMode::Lost {
         let id = writer.vm(&name).await?;

@@ -75,7 +75,7 @@ fn fetch(draft: &mut Draft<'_>, mut job: JobRequest, bases: &[VolumeId]) -> Rule
     for (base, source) in bases.iter().filter_map(|id| Some((*id, draft.state.backup_volumes.get(id)?))) {
         repository::existing(draft, &source.repository)?;
         let StoredVolume { disk, domain, allocation, bytes, .. } = draft.volume(base)?;
-        let allocation = restore::allocation_on(draft, domain, allocation, bytes)?;
+        let allocation = restore::allocation_on(draft, (disk, domain), allocation, bytes)?;
         let copy = NewVolume { disk, domain, allocation, bytes, source: Source::Backup(Box::new(source.clone())) };
         job = job.step(JobStep::Fetch { base, copy });
         disks.push(disk);

@@ -58,15 +58,17 @@ fn devices_of(spec: &VmSpec) -> BTreeMap<String, DiskId> {
     stored.filter(|(_, disk)| own_disks_of(spec).any(|own| own == *disk)).collect()
 }
 
-/// A restored volume is raw, which the worker writes fastest. On LUNs, only qcow2 can leave out the holes.
+/// A restored volume is raw, which the worker writes fastest. On LUNs and under encryption, only qcow2 can leave out
+/// the holes.
 pub(super) fn allocation_on(
     draft: &Draft<'_>,
-    domain: DomainId,
+    (disk, domain): (DiskId, DomainId),
     original: Allocation,
     bytes: u64,
 ) -> RuleResult<Allocation> {
     Ok(match original {
         Allocation::Preallocated => Allocation::Preallocated,
+        _ if draft.base.encrypts || draft.state.encrypts(disk, domain) => Allocation::Thin,
         _ if draft.domain(domain)?.place.is_block() || bytes > RAW_FILE_MAX_BYTES => Allocation::Thin,
         _ => Allocation::Sparse,
     })
@@ -85,7 +87,7 @@ pub(super) fn volume_from(
 ) -> RuleResult<NewVolume> {
     let (known, bytes) = (draft.disk(disk)?, saved.bytes);
     let original = if known.content == DiskContent::Variables { Allocation::Preallocated } else { saved.allocation };
-    let allocation = match allocation_on(draft, known.domain, original, bytes)? {
+    let allocation = match allocation_on(draft, (disk, known.domain), original, bytes)? {
         // These must be raw on any domain.
         Allocation::Thin if known.shareable || known.content == DiskContent::Iso => Allocation::Sparse,
         allocation => allocation,

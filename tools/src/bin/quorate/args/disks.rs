@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use hostd_api::storage::DiskCreate;
+use hostd_api::storage::DiskRequest;
 use ring::digest;
 use statemachine::state::DiskBus;
 use statemachine::storage::{Allocation, ImageFormat};
@@ -65,13 +65,16 @@ pub struct NewDiskArgs {
     /// Overwrite the disk with zeros when it is deleted
     #[arg(long)]
     pub wipe: bool,
+    /// Encrypt the disk with LUKS2 [default: if its domain encrypts new disks, or its source is encrypted]
+    #[arg(long)]
+    pub encrypted: bool,
 }
 
 impl NewDiskArgs {
-    pub fn named(self, name: String) -> DiskCreate {
-        let NewDiskArgs { size: bytes, storage, preallocated, shareable, wipe } = self;
+    pub fn named(self, name: String) -> DiskRequest {
+        let NewDiskArgs { size: bytes, storage, preallocated, shareable, wipe, encrypted } = self;
         let allocation = preallocated.then_some(Allocation::Preallocated);
-        DiskCreate { name, storage, bytes, allocation, shareable, wipe, ..DiskCreate::default() }
+        DiskRequest { name, storage, bytes, allocation, shareable, wipe, encrypted, ..DiskRequest::default() }
     }
 }
 

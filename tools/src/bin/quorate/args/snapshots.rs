@@ -230,4 +230,7 @@ pub struct OriginArgs {
     /// Storage domain for the new disks
     #[arg(long, value_name = "DOMAIN")]
     pub storage: Option<String>,
+    /// Encrypt the disk that --image or --size creates [default: if its domain encrypts new disks]
+    #[arg(long, conflicts_with = "template")]
+    pub encrypted: bool,
 }

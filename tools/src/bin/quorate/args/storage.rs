@@ -170,7 +170,21 @@ pub enum StorageCommand {
     /// Show whether hosts can be evicted from a block or Ceph domain, and the registration of each
     #[command(after_help = "Example:\n  quorate storage reservations san")]
     Reservations { domain: String },
-    /// Change a domain's name, thresholds, password or reservations
+    /// Show whether a domain encrypts new disks, and which of its disks are not encrypted
+    #[command(after_help = "Example:\n  quorate storage encryption data")]
+    Encryption { domain: String },
+    /// Print the key that unlocks a domain's encrypted disks; keep a copy outside the site
+    #[command(after_help = "Example:\n  quorate storage export-key data >data.key")]
+    ExportKey { domain: String },
+    /// Supply the key of a domain that was imported from another site
+    #[command(after_help = "Example:\n  quorate storage import-key data --key-file data.key")]
+    ImportKey {
+        domain: String,
+        /// File with the output of `storage export-key`; - is standard input
+        #[arg(long, value_name = "FILE")]
+        key_file: PathBuf,
+    },
+    /// Change a domain's name, thresholds, password, reservations or encryption
     #[command(after_help = "Example:\n  quorate storage set data --warning 20 --critical 50GiB")]
     #[command(name = "set", alias = "change")]
     Change {
@@ -190,6 +204,9 @@ pub enum StorageCommand {
         /// Register the hosts on a block or Ceph domain, which `--release storage` needs; initially false
         #[arg(long, conflicts_with_all = ["rename", "required", "warning", "critical", "password_file"])]
         reservations: Option<bool>,
+        /// Encrypt the disks that are created on the domain or moved to it; initially false
+        #[arg(long, conflicts_with_all = ["rename", "required", "warning", "critical", "reservations", "password_file"])]
+        encrypt: Option<bool>,
         /// File with the CHAP password or the Ceph key for future logins
         #[arg(long, value_name = "FILE", alias = "key-file")]
         password_file: Option<PathBuf>,

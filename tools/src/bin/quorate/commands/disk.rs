@@ -5,7 +5,7 @@ use hostd_api::inventory::WithId;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{
-    ContentQuery, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, DomainView,
+    ContentQuery, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskRequest, DiskResize, DiskView, DomainView,
 };
 use hostd_api::vm::{EmptyBody, PlugBody, VmPatch};
 use hostd_api::write::WriteResponse;
@@ -37,7 +37,8 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             finish(context, &response, follow, &format!("disk {name} created")).await
         }
         DiskCommand::Copy { original, name, disk, follow } => {
-            let response = create(context, &DiskCreate { copy_of: Some(original), ..disk.named(name.clone()) }).await?;
+            let response =
+                create(context, &DiskRequest { copy_of: Some(original), ..disk.named(name.clone()) }).await?;
             finish(context, &response, follow, &format!("disk {name} created")).await
         }
         DiskCommand::Upload { file, name, format, checksum, thin, disk } => {
@@ -115,8 +116,9 @@ async fn unchanged_disk(context: &Context, response: &WriteResponse, kind: JobKi
     (!has_job).then_some(disk)
 }
 
-/// On a file domain, a raw image becomes a sparse volume without being copied. On LUNs that would allocate all of it.
-async fn stays_raw(context: &Context, image: &ImageFile, new: &DiskCreate) -> Result<bool, Failure> {
+/// On a file domain, a raw image becomes a sparse volume without being copied. On LUNs or with encryption, that
+/// would allocate all of it.
+async fn stays_raw(context: &Context, image: &ImageFile, new: &DiskRequest) -> Result<bool, Failure> {
     if image.format != ImageFormat::Raw || new.allocation.is_some() || new.bytes.is_some() {
         return Ok(false);
     }
@@ -124,14 +126,21 @@ async fn stays_raw(context: &Context, image: &ImageFile, new: &DiskCreate) -> Re
     if image.bytes() == StoredDisk::VARIABLES_BYTES {
         return Ok(true);
     }
+    if new.encrypted {
+        return Ok(false);
+    }
     let domains = context.client.get::<List<DomainView>>(&["v1", "storage"], &()).await?.items;
     let is_named = |domain: &&DomainView| {
         new.storage.as_ref().is_some_and(|name| *name == domain.name || *name == domain.id.to_string())
     };
-    Ok(match domains.iter().find(is_named) {
-        Some(domain) => !domain.place.is_block(),
-        None => domains.iter().all(|domain| !domain.place.is_block()),
-    })
+    for domain in domains.iter().find(is_named).map_or(&domains[..], std::slice::from_ref) {
+        // An older site lacks the route, and a tenant the right. The disk is then correct, but not thin.
+        let encrypts = super::storage::encryption(context, &domain.name).await.is_ok_and(|it| it.item.by_default);
+        if domain.place.is_block() || encrypts {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 pub async fn show(context: &Context, disk: &str) -> Result<Item<DiskView>, Failure> {
@@ -145,7 +154,7 @@ pub async fn find(context: &Context, disk: &str) -> Result<Option<DiskView>, Fai
     }
 }
 
-pub async fn create(context: &Context, body: &DiskCreate) -> Result<WriteResponse, Failure> {
+pub async fn create(context: &Context, body: &DiskRequest) -> Result<WriteResponse, Failure> {
     let mut created = context.client.post(&["v1", "disks"], body).await;
     if let Err(ClientError::Problem(problem)) = &mut created
         && problem.status == 403

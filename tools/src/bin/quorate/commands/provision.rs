@@ -7,7 +7,7 @@ use std::path::Path;
 
 use hostd_api::inventory::{ChosenId, WithId};
 use hostd_api::spec::{DiskBody, VmSpecBody};
-use hostd_api::storage::{DiskCreate, DiskView, OriginalBody, VmClone};
+use hostd_api::storage::{DiskRequest, DiskView, OriginalBody, VmClone};
 use hostd_api::vm::{VmCreate, VmPatch};
 use hostd_api::write::WriteResponse;
 use statemachine::state::{Nic, RunStrategy, VmScheduling};
@@ -22,7 +22,7 @@ use crate::exit::Failure;
 
 /// A disk to create for the VM.
 pub struct NewDisk {
-    pub body: DiskCreate,
+    pub body: DiskRequest,
     pub file: Option<ImageFile>,
 }
 
@@ -34,7 +34,8 @@ pub async fn create(
     is_cloud_image: bool,
     id: Option<ChosenId>,
 ) -> Result<WriteResponse, Failure> {
-    let OriginArgs { image, format, checksum, size, bus, driver_iso, template, full, keep_tpm, storage } = origin;
+    let OriginArgs { image, format, checksum, size, bus, driver_iso, template, full, keep_tpm, storage, encrypted } =
+        origin;
     if let Some(template) = template {
         // Hosts of earlier releases have only one cluster, and no route that names it. The cluster list is complete
         // only with a role on the site, which reading the status also needs.
@@ -86,8 +87,10 @@ pub async fn create(
         }
         cdroms.push(format!("{DISK_PREFIX}{id}"));
     }
-    let mut root =
-        NewDisk { body: DiskCreate { bytes: size, storage: storage.clone(), ..DiskCreate::default() }, file: None };
+    let mut root = NewDisk {
+        body: DiskRequest { bytes: size, storage: storage.clone(), encrypted, ..DiskRequest::default() },
+        file: None,
+    };
     if let Some(path) = image {
         let is_file = path.exists() || fetch::is_url(&path) || checksum.is_some() || format.is_some();
         let stored = if is_file { None } else { find_stored(context, &path).await? };
@@ -111,6 +114,12 @@ pub async fn create(
         body.spec.boot_order = Some(boot_order_without_last_drive(&body.spec));
     }
     if !has_root {
+        if encrypted {
+            return Err(Failure::Usage(format!(
+                "cannot create VM {}: --encrypted applies to a new disk, and none is created; add --size",
+                body.name
+            )));
+        }
         if bus.is_some() {
             return Err(Failure::Usage(format!(
                 "cannot create VM {}: --bus applies to a new disk, and none is created; add --size, or set bus= in \
@@ -191,7 +200,7 @@ async fn ensure_iso(
         crate::output::advise(context.format, &format!("using the existing ISO image {}", known.name));
         return Ok(known.id.to_string());
     }
-    let announced = iso.announce(context, DiskCreate { name: iso.name(), storage, ..DiskCreate::default() }).await?;
+    let announced = iso.announce(context, DiskRequest { name: iso.name(), storage, ..DiskRequest::default() }).await?;
     iso.send(context, &announced).await.map(|()| announced.id.unwrap_or_default())
 }
 
@@ -214,7 +223,7 @@ pub async fn with_disks(
     let (mut announced, mut vm) = (Vec::new(), None);
     let made = async {
         for (device, new) in body.spec.disks.iter_mut().flatten().zip(&disks) {
-            let create = DiskCreate { name: disk_name(&device.id), with_vm: true, ..new.body.clone() };
+            let create = DiskRequest { name: disk_name(&device.id), with_vm: true, ..new.body.clone() };
             let response = create_disk(context, create, new.file.as_ref()).await?;
             device.path = format!("{DISK_PREFIX}{}", response.id.as_deref().unwrap_or_default());
             announced.push(response);
@@ -222,7 +231,7 @@ pub async fn with_disks(
         // A definition accepts only variables that are complete.
         if let Some(NewDisk { body: new, file: Some(file) }) = variables {
             let allocation = Some(Allocation::Preallocated);
-            let create = DiskCreate { name: disk_name("efivars"), with_vm: true, allocation, ..new };
+            let create = DiskRequest { name: disk_name("efivars"), with_vm: true, allocation, ..new };
             let id = match uploaded_before(context, &create.name, &file).await? {
                 Some(id) => id,
                 None => {
@@ -255,7 +264,7 @@ pub async fn with_disks(
 }
 
 /// Disk names are unique in the site. If a disk that the user does not see has the name, a number is appended.
-async fn create_disk(context: &Context, body: DiskCreate, file: Option<&ImageFile>) -> Result<WriteResponse, Failure> {
+async fn create_disk(context: &Context, body: DiskRequest, file: Option<&ImageFile>) -> Result<WriteResponse, Failure> {
     let stem: String = body.name.chars().take(names::VM_MAX - 3).collect();
     let (mut body, mut numbers) = (body, 2..100);
     loop {

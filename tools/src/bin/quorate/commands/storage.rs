@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use hostd_api::read::{Item, List};
 use hostd_api::storage::{
-    DomainAdd, DomainExtend, DomainGrow, DomainImport, DomainPatch, DomainPortals, DomainReservations,
-    DomainReservationsSet, DomainView, IscsiDiscovery, IscsiTargets,
+    DomainAdd, DomainEncryption, DomainEncryptionSet, DomainExtend, DomainGrow, DomainImport, DomainPassphrase,
+    DomainPatch, DomainPortals, DomainReservations, DomainReservationsSet, DomainView, IscsiDiscovery, IscsiTargets,
 };
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 use statemachine::storage::{CephAccess, DomainPhase, DomainPlace, DomainStatus, Iscsi};
 use tools::client::ClientError;
@@ -66,7 +67,21 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
             confirm(context, &response, &format!("storage domain {domain} has the portals {}", body.portals.join(", ")))
         }
         StorageCommand::Reservations { domain } => output::show(context.format, &reservations(context, &domain).await?),
-        StorageCommand::Change { domain, rename, required, warning, critical, reservations, password_file } => {
+        StorageCommand::Encryption { domain } => output::show(context.format, &encryption(context, &domain).await?),
+        StorageCommand::ExportKey { domain } => {
+            let found: DomainPassphrase =
+                client.post_once(&["v1", "storage", &domain, "export-key"], &EmptyBody {}, WITHIN).await?;
+            output::done(context.format, &found, found.key.expose())
+        }
+        StorageCommand::ImportKey { domain, key_file } => {
+            let body = DomainPassphrase { key: password::read(&key_file)? };
+            let response = client.put(&["v1", "storage", &domain, "key"], &body).await?;
+            confirm(context, &response, &format!("storage domain {domain} has its key"))
+        }
+        StorageCommand::Change { domain, encrypt: Some(by_default), .. } => {
+            set_encryption(context, &domain, by_default).await
+        }
+        StorageCommand::Change { domain, rename, required, warning, critical, reservations, password_file, .. } => {
             let password = password_file.as_deref().map(password::read).transpose()?;
             let patch = DomainPatch {
                 name: rename,
@@ -97,6 +112,24 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
 
 async fn show(context: &Context, domain: &str) -> Result<Item<DomainView>, ClientError> {
     context.client.get(&["v1", "storage", domain], &()).await
+}
+
+pub(super) async fn encryption(context: &Context, domain: &str) -> Result<Item<DomainEncryption>, ClientError> {
+    context.client.get(&["v1", "storage", domain, "encryption"], &()).await
+}
+
+async fn set_encryption(context: &Context, domain: &str, by_default: bool) -> Result<(), Failure> {
+    let body = DomainEncryptionSet { by_default };
+    let response = context.client.put(&["v1", "storage", domain, "encryption"], &body).await?;
+    confirm(context, &response, &format!("storage domain {domain} updated"))?;
+    if by_default {
+        let advice = format!(
+            "the disks that it has now are unchanged; keep the output of `quorate storage export-key {domain}` outside the \
+             site"
+        );
+        output::advise(context.format, &advice);
+    }
+    Ok(())
 }
 
 async fn reservations(context: &Context, domain: &str) -> Result<Item<DomainReservations>, ClientError> {

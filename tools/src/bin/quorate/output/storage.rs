@@ -2,8 +2,8 @@
 
 use hostd_api::read::{Item, List};
 use hostd_api::storage::{
-    DiskDetails, DiskView, DomainFound, DomainReservations, DomainView, JobView, PoolView, SnapshotView, TemplateView,
-    VmSnapshots,
+    DiskDetails, DiskView, DomainEncryption, DomainFound, DomainReservations, DomainView, JobView, PoolView,
+    SnapshotView, TemplateView, VmSnapshots,
 };
 use statemachine::storage::{Allocation, DomainPlace, SpaceLevel, format_size};
 
@@ -91,6 +91,19 @@ impl Show for Item<DomainReservations> {
     }
 }
 
+impl Show for Item<DomainEncryption> {
+    fn table(&self) -> String {
+        let (found, mut table) = (&self.item, Table::bare());
+        table.field("encrypts new disks", yes_no(found.by_default));
+        let missing = if found.is_key_missing { ", missing on this site" } else { "" };
+        table.field("key", found.fingerprint.as_ref().map_or("none yet".to_owned(), |it| format!("{it}{missing}")));
+        table.field("encrypted", listed(&found.encrypted));
+        table.field("partly encrypted", listed(&found.partial));
+        table.field("unencrypted", listed(&found.unencrypted));
+        table.render()
+    }
+}
+
 impl Show for DomainFound {
     fn table(&self) -> String {
         let mut table = Table::bare();
@@ -162,7 +175,8 @@ impl Show for Item<DiskDetails> {
         for layer in &disk.layers {
             let takes =
                 layer.allocated_bytes.map(|bytes| format!(", {} allocated", format_size(bytes))).unwrap_or_default();
-            table.field("layer", format!("{}, {}{takes}", layer.id, name(&layer.allocation)));
+            let encrypted = if layer.id.is_encrypted() { ", encrypted" } else { "" };
+            table.field("layer", format!("{}, {}{encrypted}{takes}", layer.id, name(&layer.allocation)));
         }
         table.render()
     }

@@ -111,7 +111,8 @@ impl Allocator {
     /// Takes back clusters whose write has failed.
     pub fn give_back(&self, allocation: Allocation, errno: Errno) {
         // An aborted NFS write may still reach the server. These clusters stay unused until the image is reopened.
-        if errno.raw_os_error() != ERESTARTSYS {
+        // The loop device under an encrypted file reports it as EIO.
+        if errno.raw_os_error() != ERESTARTSYS && errno != Errno::IO {
             self.add_free(allocation.clusters);
         }
     }

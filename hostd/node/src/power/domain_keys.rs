@@ -1,0 +1,65 @@
+//! The keys that unlock the encrypted volumes of storage domains (ADR 92).
+
+use bytes::Bytes;
+use hostd_api::Problem;
+use hostd_api::problem::Code;
+use ring::digest;
+use statemachine::reasons;
+use statemachine::storage::{DomainId, DomainKey};
+
+use super::secrets::{self, REQUEST_TIMEOUT, SecretsRequest};
+use crate::cluster::Cluster;
+use crate::lease;
+use crate::member::Member;
+use crate::peer::kind;
+
+const KIND: &str = "domain-key";
+const KEY_BYTES: usize = 32;
+const FINGERPRINT_BYTES: usize = 16;
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub async fn generate(member: &Member, domain: DomainId) -> Result<DomainKey, Problem> {
+    seal(member, domain, &hex(&rand::random::<[u8; KEY_BYTES]>())).await
+}
+
+/// Accepts a key as people copy it: in either case, and with spaces.
+pub async fn seal(member: &Member, domain: DomainId, typed: &str) -> Result<DomainKey, Problem> {
+    let passphrase = typed.split_whitespace().collect::<String>().to_ascii_lowercase();
+    if passphrase.len() != 2 * KEY_BYTES || !passphrase.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return Err(Problem::new(Code::BadRequest, reasons::DOMAIN_KEY_INVALID).with_reason_code());
+    }
+    let fingerprint = hex(&digest::digest(&digest::SHA256, passphrase.as_bytes()).as_ref()[..FINGERPRINT_BYTES]);
+    let secret = secrets::seal_named(member, KIND, &domain.to_string(), passphrase).await?;
+    Ok(DomainKey { fingerprint, secret: Some(secret) })
+}
+
+/// The passphrase of the domain's volumes, from the leader.
+pub async fn fetch(cluster: &dyn Cluster, domain: DomainId) -> Result<String, String> {
+    let leader = lease::leader(*cluster.leadership().borrow(), cluster.host())
+        .ok_or("cannot fetch the key of the storage domain: no leader is known")?;
+    let body = serde_json::to_vec(&SecretsRequest::DomainKey(domain)).map_err(|error| error.to_string())?;
+    let response = cluster.peer_call(leader, kind::SECRETS, Bytes::from(body), REQUEST_TIMEOUT).await;
+    let response = response.map_err(|error| format!("cannot fetch the key of the storage domain: {error}"))?;
+    // The parser's message could quote the key.
+    serde_json::from_slice::<Option<String>>(&response).map_err(|_| "malformed response".to_owned())?.ok_or_else(|| {
+        let fold = cluster.fold();
+        let name = fold.state.domains.get(&domain).map_or_else(|| domain.to_string(), |it| it.name.clone());
+        reasons::domain_key_missing(&name)
+    })
+}
+
+/// Whether the domain has a key that this site cannot use. Only a voter notices one that a recovery has lost.
+pub fn is_missing(member: &Member, domain: DomainId) -> bool {
+    let has_secret = member.fold().state.domain_keys.get(&domain).map(|key| key.secret.is_some());
+    has_secret.is_some_and(|has_secret| !has_secret || decrypt(member, domain) == Ok(None))
+}
+
+/// `None` if the site never had the key, or a recovery has lost the means to decrypt it.
+pub(super) fn decrypt(member: &Member, domain: DomainId) -> Result<Option<String>, String> {
+    let (keys, fold) = (secrets::load_keys(member)?, member.fold());
+    let sealed = fold.state.domain_keys.get(&domain).and_then(|key| key.secret.as_ref());
+    Ok(sealed.and_then(|sealed| keys.open_named(KIND, &domain.to_string(), sealed)))
+}

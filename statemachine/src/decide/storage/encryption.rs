@@ -1,0 +1,84 @@
+//! Which new volumes are encrypted, and the keys of domains ([`crate::storage::DomainKey`]).
+
+use super::RuleResult;
+use super::draft::{Draft, state_error};
+use crate::decide::validate;
+use crate::event::{DiskEncryptionOrdered, DomainEncryptionChanged, DomainKeyDefined};
+use crate::reasons;
+use crate::rejection::EntityKind;
+use crate::state::State;
+use crate::storage::{DiskContent, DiskId, DomainId, DomainKey, Job, JobStep, NewVolume, Source, disks_of};
+
+const FINGERPRINT_DIGITS: usize = 32;
+
+pub(super) fn set_default(draft: &mut Draft<'_>, domain: DomainId, by_default: bool) -> RuleResult {
+    let name = draft.domain(domain)?.name;
+    if draft.state.encrypting_domains.contains(&domain) != by_default {
+        draft.emit(DomainEncryptionChanged { domain, name, by_default });
+    }
+    Ok(())
+}
+
+/// A key is never replaced by another, because a typing error would then lock all volumes.
+pub(super) fn set_key(draft: &mut Draft<'_>, domain: DomainId, key: &DomainKey) -> RuleResult {
+    let (name, known) = (draft.domain(domain)?.name, draft.state.domain_keys.get(&domain));
+    if key.secret.is_none() {
+        return Err(validate::invalid("key", reasons::DOMAIN_KEY_INVALID));
+    }
+    match known.filter(|known| known.fingerprint != key.fingerprint) {
+        Some(known) => Err(state_error(EntityKind::Domain, &name, reasons::domain_key_differs(&known.fingerprint))),
+        None => define_key(draft, domain, key.clone()),
+    }
+}
+
+/// Several hosts may create the first encrypted volume of a domain at once. The first key stays.
+pub(super) fn offer_key(draft: &mut Draft<'_>, domain: DomainId, key: &DomainKey) -> RuleResult {
+    if draft.state.domain_keys.contains(&domain) { Ok(()) } else { set_key(draft, domain, key) }
+}
+
+/// A site keeps the key of a domain that it has removed, so the domain's return needs no key.
+pub(super) fn import(draft: &mut Draft<'_>, domain: DomainId, by_default: bool, found: Option<String>) -> RuleResult {
+    set_default(draft, domain, by_default)?;
+    let known = draft.state.domain_keys.get(&domain).map(|key| &key.fingerprint);
+    match found.filter(|found| known != Some(found)) {
+        Some(fingerprint) => define_key(draft, domain, DomainKey { fingerprint, secret: None }),
+        None => Ok(()),
+    }
+}
+
+fn define_key(draft: &mut Draft<'_>, domain: DomainId, definition: DomainKey) -> RuleResult {
+    let digits = &definition.fingerprint;
+    if digits.len() != FINGERPRINT_DIGITS || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return Err(validate::invalid("key", reasons::DOMAIN_KEY_INVALID));
+    }
+    let name = draft.domain(domain)?.name;
+    draft.emit(DomainKeyDefined { domain, name, definition });
+    Ok(())
+}
+
+/// For a request that was wrapped in `Command::Encrypted`.
+pub(super) fn order_for_job(draft: &mut Draft<'_>, job: &Job) {
+    let made =
+        job.steps.iter().flat_map(|step| if let JobStep::Make { volumes, .. } = step { &volumes[..] } else { &[] });
+    for new in made {
+        if draft.base.encrypts && !draft.state.encrypted_disks.contains(&new.disk) {
+            draft.emit(DiskEncryptionOrdered { disk: new.disk });
+        }
+    }
+}
+
+/// Encrypted data never gets a plain copy. Nor do the memory and the TPM state of a VM with an encrypted disk.
+pub(super) fn is_required(state: &State, new: &NewVolume) -> bool {
+    let is_variables = state.disks.get(&new.disk).is_some_and(|disk| disk.content == DiskContent::Variables);
+    state.encrypts(new.disk, new.domain)
+        || new.source.volume().is_some_and(|source| state.has_encrypted_layer(source))
+        || new.source == Source::Memory && has_encrypted_sibling(state, new.disk)
+        || is_variables && has_encrypted_sibling(state, new.disk)
+}
+
+fn has_encrypted_sibling(state: &State, disk: DiskId) -> bool {
+    let is_encrypted = |id: DiskId| {
+        state.disks.get(&id).is_some_and(|it| it.content != DiskContent::Iso && state.encrypts(id, it.domain))
+    };
+    state.vms_with(disk).any(|(id, vm)| state.specs_of(&id, vm).flat_map(disks_of).any(is_encrypted))
+}
