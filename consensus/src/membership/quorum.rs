@@ -132,6 +132,7 @@ fn has_majority(voters: &BTreeSet<HostId>, is_up: impl Fn(HostId) -> bool) -> bo
 fn is_stopping(state: &State, host: HostId) -> bool {
     let order = state.power_orders.get(&host).filter(|order| order.outcome.is_none() && view::is_up(state, order.by));
     state.shutdowns.contains(&host)
+        || state.is_ordered_off(host)
         || order.is_some_and(|order| order.action == PowerAction::Off)
         || state.upgrades.get(&host).is_some_and(|upgrade| matches!(upgrade.step, UpgradeStep::UnderWay { .. }))
 }

@@ -236,7 +236,10 @@ pub(super) fn order(
     match by {
         Some(by) => {
             let mut decided = Decided::one(HostPowerOrdered { host, action, by, asked: is_manual });
-            decided.events.extend(power_saving::on_power_order(context, host, action)?);
+            // Fencing is no decision of an operator to keep the host off.
+            if is_manual || action == PowerAction::On {
+                decided.events.extend(power_saving::on_power_order(context, host, action)?);
+            }
             Ok(decided)
         }
         None => reject(reasons::NO_FENCE_PROXY.to_owned()),

@@ -8,6 +8,7 @@ use crate::ids::{ClusterId, HostId, Seq};
 use crate::state::{
     AdministrativeState, Affinity, Host, Liveness, PowerSavingPhase, State, UpgradeStep, Vm, WakeReason, history_hosts,
 };
+use crate::storage::reservation::Registration;
 use crate::{planner, scheduler, upgrade, view};
 
 /// The most waiting VMs of a cluster that one pass considers, by priority.
@@ -27,6 +28,12 @@ fn with_running(state: &State, hosts: impl IntoIterator<Item = HostId>) -> State
         state.power_saving_hosts.remove(&host);
         state.shutdowns.remove(&host);
         state.losses.remove(&host);
+        // A host registers on reserved domains when it has booted, which a grant stands in for.
+        for domain in state.domain_reservations.iter().map(|(id, _)| *id).collect::<Vec<_>>() {
+            if !state.registrations.contains(&(domain, host)) {
+                state.registrations.insert((domain, host), Registration::Granted(Seq(0)));
+            }
+        }
     }
     state
 }

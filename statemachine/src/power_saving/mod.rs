@@ -38,6 +38,11 @@ impl State {
         self.power_saving_hosts.get(&host).map(|entry| entry.phase)
     }
 
+    /// Whether power saving has ordered the host off, and has not ordered it on since.
+    pub fn is_ordered_off(&self, host: HostId) -> bool {
+        self.power_saving_phase(host) == Some(PowerSavingPhase::Off)
+    }
+
     /// Whether the host is off or booting as planned, so that its absence is no failure.
     pub fn is_saving_power(&self, host: HostId) -> bool {
         self.power_saving_phase(host).is_some_and(|phase| !phase.is_failure())

@@ -20,7 +20,8 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult
     let job = draft.state.jobs.get(&id).cloned().ok_or(Rejection::StaleReport)?;
     // A client that reconnects has abandoned its previous request, which would only write the same bytes.
     let is_its_turn = job.waits_for_client() || job.attempt.is_none() && draft.state.worker(&job) == Some(host);
-    let is_reachable = draft.context().host(host)?.liveness != Liveness::Unreachable;
+    let is_reachable =
+        draft.context().host(host)?.liveness != Liveness::Unreachable && !draft.state.is_ordered_off(host);
     let is_written = |step: &JobStep| matches!(step, JobStep::Overwrite { staged, .. } if super::overwrite::is_being_written(&draft.state, id, *staged));
     let waits =
         job.steps.iter().any(is_written) || draft.state.has_inactive_domain(&job) || draft.state.is_queued(&job);

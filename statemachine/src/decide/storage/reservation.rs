@@ -80,7 +80,8 @@ fn grant(
     let has_stale_writer = !writers.epochs.iter().all(|epoch| epochs.contains(epoch))
         || !writers.incoming.iter().all(is_expected)
         || writers.has_pending_write && eviction::is_evicted(state, host, domain);
-    if state.losses.contains(&host) || has_stale_writer || state.domain_reservations.get(&domain).copied() != since {
+    let is_away = state.losses.contains(&host) || state.is_ordered_off(host);
+    if is_away || has_stale_writer || state.domain_reservations.get(&domain).copied() != since {
         return Err(Rejection::StaleReport);
     }
     draft.emit(HostRegistrationGranted { domain, name, host });
