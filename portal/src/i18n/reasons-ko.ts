@@ -700,6 +700,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "chap-user-differs-from-lun":
     "LUN {lun}: 같은 대상과 포털을 다른 CHAP 설정으로 사용합니다. 같은 사용자를 지정하거나 그 LUN을 변경하십시오",
   "image-not-attachable": "이미지 소스의 버전입니다. 복사본을 만들어 연결하십시오; `quorate disk copy`",
+  "image-not-overwritable": "이미지 소스의 버전입니다. 먼저 이름을 변경하여 소스에서 분리하십시오",
   "image-schedule-invalid": "간격은 1분 이상이어야 하며 보관할 버전은 최소 1개, 최대 {max}개입니다",
   "image-source-missing": "존재하지 않습니다; `quorate image-source list`",
   "image-type-changed": "이전 버전과 새 버전 중 하나만 ISO 이미지입니다. URL을 확인하거나 디스크 이름을 변경하십시오",

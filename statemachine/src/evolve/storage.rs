@@ -30,6 +30,8 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.disk_clusters.retain(|disk, _| state.disks.contains(disk));
     state.recreated_disks.retain(|disk, _| state.disks.contains(disk));
     state.disk_overwrites.retain(|disk, _| state.disks.contains(disk));
+    state.image_versions.retain(|disk, _| state.disks.contains(disk));
+    state.encrypted_disks.retain(|disk, _| state.disks.contains(disk));
     state.annotations.retain(|object, _| !matches!(object, AnnotatedObject::Disk(id) if !state.disks.contains(id)));
     state.object_protections.retain(|(object, _), it| {
         it.last.is_some() || !matches!(object, BackupObject::Disk(id) if !state.disks.contains(id))

@@ -45,7 +45,6 @@ const REVOCATIONS: &[Revocation] = &[
     credentials::revoked_roles,
     credentials::revoked_users,
     credentials::external_services,
-    image_sources,
     credentials::directory_identities,
     credentials::site_certificate,
     guest_access::isolated_clusters,
@@ -162,13 +161,12 @@ const _: fn(&State) = |state| {
         group_schedules: _, extended_rules: _, address_sets: _, overlay_options: _, profile_options: _,
         vm_imports: _, further_addresses: _,
         luns: _,
-        image_sources: _,
         domain_keys: _,
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,
         host_devices: _, host_capabilities: _, vf_counts: _, device_bookings: _, path_failures: _, host_addresses: _,
-        host_network_options: _, encrypting_domains: _, encrypted_disks: _,
+        host_network_options: _, encrypting_domains: _, encrypted_disks: _, image_sources: _,
         // No credential, trust or access.
         data_centers: _, clusters: _, removed_hosts: _, vm_names: _, remembered: _, guests: _, migrations: _, pauses: _,
         disk_faults: _, plugs: _, memory_targets: _, processors: _, migration_policies: _, shutdowns: _, setbacks: _,
@@ -238,18 +236,6 @@ fn longer_retention(one: BackupRetention, other: BackupRetention) -> BackupReten
         monthly: one.monthly.max(other.monthly),
         yearly: one.yearly.max(other.yearly),
     }
-}
-
-/// A former URL may no longer be trusted.
-fn image_sources(state: &State, newest: &State) -> Vec<Event> {
-    let revoke = |(name, known): (&String, &crate::storage::ImageSource)| -> Option<Event> {
-        let Some(later) = newest.image_sources.get(name) else {
-            return Some(crate::event::ImageSourceRemoved { name: name.clone() }.into());
-        };
-        let settings = crate::storage::ImageSourceSettings { domain: known.settings.domain, ..later.settings.clone() };
-        (settings != known.settings).then(|| crate::event::ImageSourceDefined { name: name.clone(), settings }.into())
-    };
-    state.image_sources.iter().filter_map(revoke).collect()
 }
 
 /// The domains do not go back in time, so their import needs the newest keys.

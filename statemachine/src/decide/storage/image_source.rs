@@ -3,12 +3,14 @@
 
 use super::draft::{Draft, free_name, new_name, state_error};
 use super::{RuleResult, domain, job};
+use crate::backup::BackupObject;
 use crate::command::ImageSourceChange;
 use crate::decide::validate;
 use crate::event::{
     DiskDefined, DiskRemoved, ImageRefreshEnded, ImageRefreshRequested, ImageRefreshStarted, ImageSourceDefined,
     ImageSourceRemoved, ImageVersionDefined,
 };
+use crate::project::OwnedObject;
 use crate::reasons;
 use crate::references::{TABLE, Target};
 use crate::rejection::{EntityKind, Rejection};
@@ -168,6 +170,8 @@ fn remove_if_unused(draft: &mut Draft<'_>, disk: DiskId) {
 fn is_used(state: &State, disk: DiskId) -> bool {
     let mut specs = state.snapshots.values().map(|it| &it.spec).chain(state.templates.values().map(|it| &it.spec));
     state.job_of_disk(disk).is_some()
+        || state.backup_tasks.iter().any(|(task, _)| state.object_of_task(*task) == Some(BackupObject::Disk(disk)))
+        || state.recorded_owner(&OwnedObject::Disk(disk)).is_some()
         || TABLE.iter().any(|row| !row.references_to(state, Target::Disk(disk)).is_empty())
         || specs.any(|spec| disks_of(spec).any(|it| it == disk))
 }

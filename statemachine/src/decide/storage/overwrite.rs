@@ -23,6 +23,9 @@ pub(super) fn begin(draft: &mut Draft<'_>, disk: DiskId, mode: Option<OverwriteM
     if known.content == DiskContent::Variables || matches!(known.owner, DiskOwner::Template(_)) {
         return Err(state_error(EntityKind::Disk, &known.name, reasons::DISK_NOT_OVERWRITABLE));
     }
+    if draft.state.is_refreshed_image(disk) {
+        return Err(state_error(EntityKind::Disk, &known.name, reasons::IMAGE_NOT_OVERWRITABLE));
+    }
     draft.state.vms_with(disk).try_for_each(|(id, vm)| attach::check_down(&draft.state, id, vm))?;
     // Restore tools fill all disks of a VM in parallel, so each job locks only its own.
     draft.state.jobs.retain(|_, job| job.kind != JobKind::Overwrite || job.locks.contains(&disk));
