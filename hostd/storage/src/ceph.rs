@@ -152,6 +152,11 @@ impl<'a> CephDomain<'a> {
         self.wait_for_osds(&cluster)
     }
 
+    /// Fails unless the client stays evicted for longer than any host stalls.
+    pub fn check_stays_evicted(&self, key: &str, address: &str) -> Result {
+        self.cluster(key)?.check_lasting_entry(address)
+    }
+
     /// Fails unless Ceph permits every step of an eviction.
     pub fn check_eviction(&self, key: &str) -> Result {
         let cluster = self.cluster(key)?;

@@ -16,7 +16,8 @@ const MOUNT: Program = Program { name: "mount.ceph", package: distro::Package::C
 const UNMOUNT: Program = Program { name: "umount", package: distro::Package::Mount };
 /// `recover_session=no`: the kernel would otherwise leave the blocklist by itself, with a new nonce. `wsync`: a created
 /// or deleted volume is reported only once the MDS has it.
-const OPTIONS: &str = "secretfile=/dev/stdin,noshare,recover_session=no,wsync,mount_timeout=30,nosuid,nodev,noexec";
+const OPTIONS: &str =
+    "conf=/dev/null,secretfile=/dev/stdin,noshare,recover_session=no,wsync,mount_timeout=30,nosuid,nodev,noexec";
 
 /// Reads the kernel's mount table, because a `stat` of the directory would block on the MDS.
 pub(super) fn is_mounted(domain: &CephDomain<'_>) -> Result<bool> {

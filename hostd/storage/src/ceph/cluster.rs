@@ -23,6 +23,8 @@ const TIMEOUTS: [&str; 6] =
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(600);
 /// Twenty years. Ceph has no permanent entries, and its default is one hour.
 const BLOCKLIST_SECONDS: &str = "630720000";
+/// The least remaining time of an entry that counts as an eviction.
+const LASTING: jiff::SignedDuration = jiff::SignedDuration::from_hours(365 * 24);
 /// From the range for documentation, so no client has it.
 const UNUSED_ADDRESS: &str = "192.0.2.0:0/1";
 /// Has no objects, so its listing transfers nothing.
@@ -54,6 +56,12 @@ pub(super) struct ImageInfo {
     pub(super) features: Vec<String>,
     /// Only if the data is in another pool than the image's header.
     pub(super) data_pool: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct BlocklistEntry {
+    addr: String,
+    until: jiff::Timestamp,
 }
 
 pub(super) struct Cluster<'a> {
@@ -110,13 +118,26 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    fn blocklist_entries(&self) -> Result<Vec<BlocklistEntry>> {
+        self.query(CEPH, &["osd", "blocklist", "ls"])
+    }
+
     pub(super) fn blocklist(&self) -> Result<Vec<String>> {
-        #[derive(Deserialize)]
-        struct Entry {
-            addr: String,
+        Ok(self.blocklist_entries()?.into_iter().map(|entry| entry.addr).collect())
+    }
+
+    /// Adding an entry does not extend one that exists, such as the hour for which an MDS blocklists a silent client.
+    /// Removing that first would let the client write.
+    pub(super) fn check_lasting_entry(&self, address: &str) -> Result {
+        let entry = self.blocklist_entries()?.into_iter().find(|entry| entry.addr == address);
+        match entry.map(|entry| entry.until) {
+            Some(until) if jiff::Timestamp::now().duration_until(until) > LASTING => Ok(()),
+            Some(until) => reject(format!(
+                "Ceph has blocklisted the client {address} only until {until}, and cannot extend that before; raise \
+                 mon_osd_blocklist_default_expire"
+            )),
+            None => reject(format!("the client {address} is not in Ceph's blocklist; see `ceph osd blocklist ls`")),
         }
-        let entries: Vec<Entry> = self.query(CEPH, &["osd", "blocklist", "ls"])?;
-        Ok(entries.into_iter().map(|entry| entry.addr).collect())
     }
 
     /// Returns when the monitors have committed the entry. The OSDs may not have it yet.

@@ -20,7 +20,7 @@ case "$*" in
 esac"#;
 
 const CEPH: &str = r#"case "$*" in
-*"blocklist ls"*) printf '\n[{"addr":"192.0.2.1:0/70","until":"2046-12-31T20:41:19.119324+0000"}][]' ;;
+*"blocklist ls"*) printf '\n[{"addr":"192.0.2.1:0/70","until":"2046-12-31T20:41:19.119324+0000"},{"addr":"192.0.2.1:0/71","until":"2026-01-01T01:00:00.000000+0000"}][]' ;;
 *"fs ls"*) echo '[{"name":"other","data_pools":["no"]},{"name":"vms","metadata_pool":"meta","data_pools":["a","b"]}]' ;;
 esac"#;
 
@@ -133,7 +133,9 @@ fn an_eviction_waits_for_the_osds_of_every_data_pool_after_the_entry() {
 fn the_blocklist_is_read_and_errors_contain_no_key() {
     let (host, place) = (host(), image());
     let domain = domain(&host, &place);
-    assert_eq!(domain.blocklist(KEY).unwrap(), ["192.0.2.1:0/70"]);
+    assert_eq!(domain.blocklist(KEY).unwrap(), ["192.0.2.1:0/70", "192.0.2.1:0/71"]);
+    let lasts = |nonce| domain.check_stays_evicted(KEY, &format!("192.0.2.1:0/{nonce}")).is_ok();
+    assert_eq!([70, 71, 72].map(lasts), [true, false, false]);
     domain.check_eviction(KEY).unwrap();
     host.program(
         "ceph",

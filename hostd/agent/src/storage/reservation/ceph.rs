@@ -146,7 +146,10 @@ impl DomainWatch<'_> {
 
     pub(super) fn blocklist(&self, state: &State, domain: &Domain, ceph: &CephDomain<'_>, host: HostId) -> Result {
         match state.ceph_client(self.id, host) {
-            Some(address) => ceph.evict(&self.ceph_key(domain)?, address),
+            Some(address) => {
+                let key = self.ceph_key(domain)?;
+                ceph.evict(&key, address).and_then(|()| ceph.check_stays_evicted(&key, address))
+            }
             // The report is repeated for the guests that did not fit into its first batch.
             None if state.registrations.get(&(self.id, host)) == Some(&Registration::Evicted) => Ok(()),
             None => Err(Error::Interrupted),
