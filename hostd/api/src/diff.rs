@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use statemachine::digest::DigestMap;
+use statemachine::state::{GuestDocument, GuestSecret};
 use statemachine::{Fold, Seq, State, VmId};
 use utoipa::{IntoParams, ToSchema};
 
@@ -91,7 +92,8 @@ impl DiffView {
         );
         let view = |state: &State, id| state.vms.get(&id).map(|vm| (vm.name.clone(), json(&VmView::of(state, id, vm))));
         for id in changed_vms(states.0, states.1) {
-            items.extend(Difference::of(format!("vm/{id}"), view(states.0, id), view(states.1, id)));
+            let masked = document_changes(states.0, states.1, id);
+            items.extend(Difference::of(format!("vm/{id}"), view(states.0, id), view(states.1, id), masked));
         }
         diff_entities(
             &mut items,
@@ -130,7 +132,7 @@ fn diff_entities<K, V>(
     let view_in = |state, id| map(state).get(&id).map(|it| view(state, id, it));
     let found = keys
         .into_iter()
-        .filter_map(|id| Difference::of(format!("{noun}/{id}"), view_in(before, id), view_in(after, id)));
+        .filter_map(|id| Difference::of(format!("{noun}/{id}"), view_in(before, id), view_in(after, id), Vec::new()));
     items.extend(found);
 }
 
@@ -151,8 +153,26 @@ fn changed_vms(before: &State, after: &State) -> BTreeSet<VmId> {
     changed
 }
 
+/// The replaced documents of a VM. Its views mask them, so they show only that one was added or removed.
+fn document_changes(before: &State, after: &State, id: VmId) -> Vec<FieldChange> {
+    let (Some(before), Some(after)) = (before.vms.get(&id), after.vms.get(&id)) else { return Vec::new() };
+    let fields = [(GuestDocument::UserData, "spec.first_boot.user_data"), (GuestDocument::Unattend, "spec.unattend")];
+    let mask = || Value::from(GuestSecret::MASK);
+    let change = |(document, field): (GuestDocument, &str)| {
+        let is_replaced = before.spec.document(document)? != after.spec.document(document)?;
+        is_replaced.then(|| FieldChange { field: field.to_owned(), before: mask(), after: mask() })
+    };
+    fields.into_iter().filter_map(change).collect()
+}
+
 impl Difference {
-    fn of(entity: String, before: Option<(String, Value)>, after: Option<(String, Value)>) -> Option<Difference> {
+    /// `masked` has the changes that the views hide.
+    fn of(
+        entity: String,
+        before: Option<(String, Value)>,
+        after: Option<(String, Value)>,
+        masked: Vec<FieldChange>,
+    ) -> Option<Difference> {
         let (name, what, fields) = match (before, after) {
             (None, None) => return None,
             (None, Some((name, _))) => (name, DifferenceKind::New, Vec::new()),
@@ -160,6 +180,7 @@ impl Difference {
             (Some((_, before)), Some((name, after))) => {
                 let mut fields = Vec::new();
                 compare("", before, after, &mut fields);
+                fields.extend(masked);
                 if fields.is_empty() {
                     return None;
                 }

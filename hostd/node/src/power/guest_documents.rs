@@ -22,7 +22,7 @@ pub async fn seal_request(
     for (document, text) in documents {
         let stored = known.and_then(|known| known.document(document));
         match CheckedDocument::of(document, text) {
-            Ok(checked) => seal(member, document, checked, stored, text).await?,
+            Ok(checked) => seal(member, document, checked, known, text).await?,
             // Both keep the stored value, which an earlier release may have accepted by other rules.
             Err(_) if text.as_str() == GuestSecret::MASK || stored == Some(text.as_str()) => {}
             Err(rejection) => return Err(Problem::from(&rejection)),
@@ -32,26 +32,47 @@ pub async fn seal_request(
 }
 
 /// Encrypts the documents of a definition from a backup. The state machine judges those that are not valid.
-pub async fn seal_saved(member: &Member, spec: &mut VmSpec, known: Option<&VmSpec>) -> Result<(), Problem> {
+/// Returns those that are lost, because the backup has only a ciphertext and `known` has no replacement.
+pub async fn seal_saved(
+    member: &Member,
+    spec: &mut VmSpec,
+    known: Option<&VmSpec>,
+) -> Result<Vec<GuestDocument>, Problem> {
+    let mut lost = Vec::new();
     for (document, text) in spec.documents_mut() {
         if let Ok(checked) = CheckedDocument::of(document, text) {
-            seal(member, document, checked, known.and_then(|known| known.document(document)), text).await?;
+            seal(member, document, checked, known, text).await?;
         } else if let Some(sealed) = SealedDocument::parse(&statemachine::first_boot::tidied_document(text)) {
             // The backup's site could not decrypt it, and a restore must not be a way to have ciphertexts decrypted.
-            *text = SealedDocument { ciphertext: "", ..sealed }.to_string();
+            if let Some(stored) = known.and_then(|known| known.document(document)) {
+                stored.clone_into(text);
+            } else {
+                *text = SealedDocument { ciphertext: "", ..sealed }.to_string();
+                lost.push(document);
+            }
         }
     }
-    Ok(())
+    Ok(lost)
 }
 
 async fn seal(
     member: &Member,
     document: GuestDocument,
     checked: CheckedDocument,
-    stored: Option<&str>,
+    known: Option<&VmSpec>,
     text: &mut String,
 ) -> Result<(), Problem> {
     if member.fold().state.feature_level() < SealedDocument::FEATURE_LEVEL {
+        return Ok(());
+    }
+    let stored = known.and_then(|known| known.document(document));
+    // An earlier release did not replace variables. A new value would add sysprep settings, which replace them.
+    let has_variables = document == GuestDocument::Unattend && checked.outline.contains('$');
+    if let Some(stored) = stored.filter(|stored| *stored == text.as_str() || *stored == checked.text.as_str())
+        && has_variables
+        && known.is_some_and(|known| !known.sysprep.is_set())
+    {
+        stored.clone_into(text);
         return Ok(());
     }
     // Another ciphertext of the same text would be a pending change of the VM.
@@ -112,6 +133,18 @@ pub async fn opened_for_response(cluster: &dyn Cluster, mut spec: VmSpec) -> VmS
         *text = plain.unwrap_or_else(|| GuestSecret::MASK.to_owned());
     }
     spec
+}
+
+/// The documents of `spec` whose key this site does not have.
+pub async fn undecryptable(cluster: &dyn Cluster, spec: &VmSpec) -> Result<Vec<GuestDocument>, String> {
+    let mut found = Vec::new();
+    for document in GuestDocument::ALL {
+        let Some(stored) = spec.document(document) else { continue };
+        if open(cluster, document, stored, Duration::ZERO).await?.is_none() {
+            found.push(document);
+        }
+    }
+    Ok(found)
 }
 
 /// The leader's side of [`open`]. The name of the field is part of the encryption, so this decrypts no password.

@@ -215,6 +215,10 @@ pub async fn import(
     let mut response =
         DomainFound { of_ovirt, attached_elsewhere, notes: found.notes, ..DomainFound::of(domain, &found.description) };
     import_notes::complete(&mut response, &state, &imported, &found.description);
+    let member = &writer.host.member;
+    response
+        .notes
+        .extend(Box::pin(import_notes::undecryptable_documents(member, &state, &imported, &found.description)).await);
     let volumes = Arc::clone(&writer.host.storage.volumes);
     let has_scsi_luns = matches!(body.place, DomainPlace::Block { .. });
     let take_over = move |medium| {

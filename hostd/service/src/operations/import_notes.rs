@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 
 use hostd_api::storage::DomainFound;
+use hostd_node::guest_documents;
+use hostd_node::member::Member;
 use statemachine::State;
 use statemachine::state::VmSpec;
 use statemachine::storage::{Description, DiskId, DomainRecord};
@@ -74,6 +76,39 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
             vm_name(vm)
         ));
     }
+}
+
+/// One note for each user data or unattend file of a new VM or template that this site cannot decrypt.
+pub(super) async fn undecryptable_documents(
+    member: &Member,
+    before: &State,
+    after: &State,
+    description: &Description,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    for item in &description.items {
+        let (subject, spec) = match item {
+            DomainRecord::Vm { id, .. } if !before.vms.contains(id) => {
+                let Some(vm) = after.vms.get(id) else { continue };
+                (format!("VM {}", vm.name), &vm.spec)
+            }
+            DomainRecord::Template(id, _) if !before.templates.contains(id) => {
+                let Some(template) = after.templates.get(id) else { continue };
+                (format!("a VM from template {}", template.name), &template.spec)
+            }
+            _ => continue,
+        };
+        // Without a leader, each further call would only wait for its timeout.
+        let Ok(documents) = guest_documents::undecryptable(member.node(), spec).await else { break };
+        for document in documents {
+            notes.push(format!(
+                "{subject} cannot start, because this site cannot decrypt its {}; set it again or remove it with \
+                 `quorate vm set`",
+                document.field()
+            ));
+        }
+    }
+    notes
 }
 
 /// One phrase for each stored disk of a definition that the site does not have.

@@ -162,7 +162,8 @@ pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Pr
     let scope = state.project_of_vm(id).filter(|it| state.projects.contains(it)).map_or(Scope::Site, Scope::Project);
     require(requester.caller.on(state, scope), state, Right::Administer)?;
     let spec = hostd_node::guest_documents::opened(requester.host.member.node(), (*vm.spec).clone()).await;
-    let spec = spec.map_err(|why| Problem::new(Code::BadRequest, format!("cannot export VM {}: {why}", vm.name)))?;
+    // The released CLI ignores every error but 403 here, and would export the mask.
+    let spec = spec.map_err(|why| Problem::new(Code::Forbidden, format!("cannot export VM {}: {why}", vm.name)))?;
     let vm = VmView { spec: spec.into(), ..VmView::of(state, id, vm) };
     let contents = Contents::of(&vm);
     let sizes_of = |disk: &ExportedDisk<'_>| {

@@ -197,7 +197,7 @@ fn note_wider_access(draft: &mut Draft, role: &Value, kind: &str) {
     };
     let warning = match kind {
         "system" => Some("here it also shows all hosts, users, events and VMs"),
-        "data_center" | "cluster" if !shows_vms => Some("here it also shows the VMs of others, with their scripts"),
+        "data_center" | "cluster" if !shows_vms => Some("here it also shows the VMs of others"),
         "template" if rank >= Some(2) => Some("here it also permits creating VMs in the cluster Default"),
         _ => None,
     };

@@ -312,9 +312,11 @@ impl Initialization {
             }
         }
         data.write(&mut merged)?;
-        if data.script == GuestSecret::MASK && merged.user_data != current.user_data {
-            return Err(crate::Fault::bad_request(
-                "these settings share the VM's user data, which cannot be read; send `custom_script` with them",
+        // The mask also hides root's SSH keys and the timezone, which a new script would drop.
+        if current.user_data.as_deref() == Some(GuestSecret::MASK) && merged.user_data != current.user_data {
+            return Err(crate::Fault::conflict(
+                "cannot change the VM's user data, because its current value cannot be read; try again when the site \
+                 has a leader, or reset it with an empty `initialization` and then send all settings",
             ));
         }
         // Empty settings would also remove the password and the search domains.

@@ -119,7 +119,15 @@ pub(super) async fn restore(
             }
             let spec = Arc::make_mut(&mut definition.spec);
             warnings.extend(restore::remove_missing_disks(state, spec, true));
-            Box::pin(hostd_node::guest_documents::seal_saved(&writer.host.member, spec, None)).await?;
+            let lost_documents =
+                Box::pin(hostd_node::guest_documents::seal_saved(&writer.host.member, spec, None)).await?;
+            for document in lost_documents {
+                warnings.push(format!(
+                    "the template's {} in the backup cannot be decrypted, so its VMs do not start until you set it \
+                     again or remove it with `quorate vm set`",
+                    document.field()
+                ));
+            }
         }
     }
     let on_domain = |domain| {

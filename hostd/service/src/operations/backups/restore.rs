@@ -147,7 +147,8 @@ pub async fn restore_with(
         return objects::restore(writer, order, (&info, &definition), body, about_backup).await;
     }
     let mut vm: SavedVm = parse_definition(&info, &definition)?;
-    Box::pin(hostd_node::guest_documents::seal_saved(&writer.host.member, &mut vm.spec, None)).await?;
+    let lost_documents =
+        Box::pin(hostd_node::guest_documents::seal_saved(&writer.host.member, &mut vm.spec, None)).await?;
     let (name, fold) = (body.name.unwrap_or_else(|| info.label.vm_name.clone()), writer.host.member.fold());
     let origin = BackupOrigin::of(&fold.state, &info.label, &definition);
     if matches!(body.mode, RestoreMode::Lost | RestoreMode::Overwrite) && name == info.label.vm_name {
@@ -205,6 +206,13 @@ pub async fn restore_with(
     let mut warnings = remove_excluded_disks(&mut vm.spec);
     warnings.extend(remove_missing_disks(&fold.state, &mut vm.spec, is_copy));
     warnings.extend(about_backup);
+    for document in lost_documents {
+        warnings.push(format!(
+            "the VM's {} in the backup cannot be decrypted, so the VM does not start until you set it again or remove \
+             it with `quorate vm set`",
+            document.field()
+        ));
+    }
     if vm.spec.has_secrets() {
         vm.spec.remove_secrets();
         let why = "backups have no first-boot passwords or product keys; if the guest has not applied them yet, set \

@@ -68,7 +68,7 @@ pub struct MachineArgs {
     /// The only devices to boot, in order: disk IDs, NIC IDs, and CD1 to CD4, such as CD1,root
     #[arg(long, value_name = "DEVICES", value_delimiter = ',')]
     pub boot_order: Vec<String>,
-    /// Windows unattend file (answer file), given to the guest on an additional CD-ROM; viewers of the VM can read it
+    /// Windows unattend file (answer file), given to the guest on an additional CD-ROM; admins of the VM can read it
     ///
     /// The maximum is 64 KiB.
     #[arg(long, value_name = "FILE")]

@@ -124,7 +124,7 @@ pub fn unattend(path: &Path) -> Result<String, Failure> {
     }
     if text.contains("Password>") {
         crate::output::warn(&format!(
-            "{} contains a password, which viewers of the VM can read, also in its history; change the password after \
+            "{} contains a password, which the admins of the VM and of its clones can read; change the password after \
              the installation",
             path.display()
         ));

@@ -47,6 +47,10 @@ pub async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bo
             "this host has no CA key, so it cannot decrypt the secrets of fence devices, iSCSI domains, webhooks and \
              directories; {next_step}"
         ));
+        output::warn(
+            "without the CA key, VMs with user data or an unattend file do not start until you set it again, and \
+             encrypted disks need their exported key and `quorate storage import-key`",
+        );
     }
     if !all_other_hosts_are_off {
         output::show(context.format, &recover::preview(data_dir).await.map_err(failed)?)?;
