@@ -57,7 +57,7 @@ fn random_scripts_catch_every_planted_fault() {
             _ => *step == Step::Settle,
         };
         let mut scripts =
-            (1..=100).map(|seed| Vec::from_iter(script::generate(seed, 2000).into_iter().filter(is_related)));
+            (1..=1000).map(|seed| Vec::from_iter(script::generate(seed, 2000).into_iter().filter(is_related)));
         let failure = scripts.find_map(|steps| script::run(&site, &steps).err());
         let Failure { finding, steps } = failure.unwrap_or_else(|| panic!("{mutant:?} is not caught"));
         println!("{mutant:?}: {finding}");

@@ -43,6 +43,7 @@ type ParamName =
   | "disks"
   | "chain"
   | "cluster"
+  | "image"
   | "configured"
   | "count"
   | "critical"

@@ -311,7 +311,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     .chain(world::power_saving::commands(host))
     .chain(world::vm_imports::commands(vm))
     .chain(world::luns::commands())
-    .chain(world::image_sources::commands())
+    .chain(world::image_sources::commands().into_iter().map(Command::from))
     .chain(world::backup::commands(host, vm).into_iter().map(Command::from))
     .collect()
 }
@@ -393,7 +393,8 @@ fn permissions_match_the_golden_table() {
         "each command has a sample"
     );
     let of_storage = world::storage::commands(host, cluster.vm("web"));
-    assert_eq!(of_storage.iter().map(variant).collect::<BTreeSet<_>>(), variants::<StorageCommand>());
+    let of_images = world::image_sources::commands();
+    assert_eq!(of_storage.iter().chain(&of_images).map(variant).collect::<BTreeSet<_>>(), variants::<StorageCommand>());
     let of_backup = world::backup::commands(host, cluster.vm("web"));
     assert_eq!(of_backup.iter().map(variant).collect::<BTreeSet<_>>(), variants::<BackupCommand>());
 

@@ -76,8 +76,20 @@ impl TestDir {
 
     /// The host runs in the calling thread's network namespace.
     pub fn host_at(&self, name: &str, address: &str) -> Host {
+        self.configured_host(name, address, "")
+    }
+
+    /// A site that also serves oVirt's API at its address.
+    pub fn site_with_ovirt(&self, name: &str) -> Host {
+        let address = format!("127.0.0.1:{}", reserve_port());
+        let host = self.configured_host(name, &address, &format!("[ovirt]\nlisten = \"{address}\""));
+        host.init(&[]);
+        host
+    }
+
+    fn configured_host(&self, name: &str, address: &str, settings: &str) -> Host {
         let home = self.path(name);
-        run_with_port_lock(testsite("configure").arg(&home).arg(address));
+        run_with_port_lock(testsite("configure").arg(&home).args([address, settings]));
         let host = Host { dir: self.0.path().to_owned(), name: name.to_owned(), process: spawn(&home) };
         run(testsite("wait").arg(&home).arg(host.pid().to_string())).unwrap();
         host

@@ -800,7 +800,7 @@ def encryption(g: Guide) -> None:
     g.run("storage export-key")
     g.parse("disk create", DM_CRYPT)
     g.run("storage encryption")
-    g.check("quorate storage encryption data", "encrypts new disks +yes")
+    g.check("quorate storage encryption data", "encrypts new disks: +yes")
     g.parse("storage import-key", DM_CRYPT)
 
 

@@ -1,7 +1,7 @@
 //! Samples of the commands and events of image sources.
 
 use statemachine::Event;
-use statemachine::command::{Command, ImageSourceChange, StorageCommand};
+use statemachine::command::{ImageSourceChange, StorageCommand};
 use statemachine::event::{
     ImageRefreshEnded, ImageRefreshRequested, ImageRefreshStarted, ImageSourceDefined, ImageSourceRemoved,
     ImageVersionDefined,
@@ -27,16 +27,15 @@ pub fn create(name: String, domain: Option<DomainId>) -> StorageCommand {
     StorageCommand::ImageSourceCreate { name, url: url("debian.qcow2"), checksum_url: None, domain, schedule: SCHEDULE }
 }
 
-pub fn commands() -> Vec<Command> {
-    let commands = [
+pub fn commands() -> Vec<StorageCommand> {
+    vec![
         create(name(), None),
         StorageCommand::ImageSourceChange { name: name(), change: ImageSourceChange::default() },
         StorageCommand::ImageSourceRemove { name: name() },
         StorageCommand::ImageRefreshRequest { name: name() },
         StorageCommand::ImageRefreshStart { name: name() },
         StorageCommand::ImageRefreshEnd { name: name(), disk: DISK, outcome: ImageRefreshOutcome::Unchanged },
-    ];
-    commands.map(Command::from).into()
+    ]
 }
 
 pub fn events() -> Vec<Event> {

@@ -16,6 +16,7 @@
     ("/v1/standbys", round_trip::<List<StandbyView>>),
     ("/v1/standbys/rehearsal", round_trip::<List<FailoverPrediction>>),
     ("/v1/disks", round_trip::<List<DiskView>>),
+    ("/v1/image-sources", round_trip::<List<ImageSourceView>>),
     ("/v1/state", round_trip::<StateSnapshot>),
     ("/v1/webhooks", round_trip::<List<WebhookView>>),
     ("/v1/device-mappings", round_trip::<List<DeviceMappingView>>),

@@ -46,7 +46,7 @@ fn read_as(dir: &TestDir, host: &Host, user: &str, paths: &[String]) -> Vec<Stri
 #[test]
 fn no_viewer_and_no_file_has_user_data_or_an_unattend_file() {
     let dir = TestDir::new();
-    let host = dir.site("n1");
+    let host = dir.site_with_ovirt("n1");
     for (name, text) in [("user-data", USER_DATA), ("unattend.xml", UNATTEND), ("config.ign", IGNITION)] {
         fs::write(dir.path(name), text).unwrap();
     }

@@ -90,6 +90,17 @@ operation! {
     disks_content_upload(path disk: &str, bytes body: Vec<u8>) -> UploadView;
 }
 operation! {
+    /// Whether the disk and its snapshots are encrypted.
+    DisksEncryptionOperation: GET "/v1/disks/{disk}/encryption";
+    disks_encryption(path disk: &str) -> Item<DiskEncryption>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
     /// Lists the allocated extents of a disk, and with `since` the changed ones. An incremental backup takes a
     /// snapshot, fetches the dirty extents, and deletes the previous snapshot.
     DisksExtentsOperation: GET "/v1/disks/{disk}/extents";
@@ -164,6 +175,11 @@ operation! {
     disks_resize(path disk: &str, json body: &DiskResize) -> WriteResponse;
 }
 operation! {
+    /// Frees the space of the zeros in the top layer of a stopped disk. Its content does not change.
+    DisksSparsifyOperation: POST "/v1/disks/{disk}/sparsify" idempotency_key;
+    disks_sparsify(path disk: &str, json body: &EmptyBody) -> WriteResponse;
+}
+operation! {
     /// The checksum of a range that an unfinished upload has stored. Before a client resumes, it compares this with its
     /// file.
     DisksUploadChecksumOperation: GET "/v1/disks/{disk}/upload-checksum";
@@ -174,6 +190,48 @@ operation! {
     /// that has no other disk is deleted.
     DisksWithSnapshotsRemoveOperation: DELETE "/v1/disks/{disk}/with-snapshots" idempotency_key;
     disks_with_snapshots_remove(path disk: &str) -> WriteResponse;
+}
+operation! {
+    /// Lists the images that are refreshed from a URL.
+    ImageSourcesListOperation: GET "/v1/image-sources";
+    image_sources_list() -> List<ImageSourceView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Creates an image source. The leader downloads its first version at once.
+    ImageSourcesCreateOperation: POST "/v1/image-sources" idempotency_key;
+    image_sources_create(json body: &ImageSourceCreate) -> WriteResponse;
+}
+operation! {
+    /// Deletes an image source. Its versions stay as ordinary disks.
+    ImageSourcesRemoveOperation: DELETE "/v1/image-sources/{source}" idempotency_key;
+    image_sources_remove(path source: &str) -> WriteResponse;
+}
+operation! {
+    /// Shows an image source and its versions.
+    ImageSourcesShowOperation: GET "/v1/image-sources/{source}";
+    image_sources_show(path source: &str) -> Item<ImageSourceView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Changes an image source. A new URL starts a refresh.
+    ImageSourcesChangeOperation: PATCH "/v1/image-sources/{source}" idempotency_key;
+    image_sources_change(path source: &str, json body: &ImageSourcePatch) -> WriteResponse;
+}
+operation! {
+    /// Requests a refresh. It has ended when `is_refreshing` is false.
+    ImageSourcesRefreshOperation: POST "/v1/image-sources/{source}/refresh" idempotency_key;
+    image_sources_refresh(path source: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// Creates an empty ISO image, for an overwrite to fill.

@@ -72,6 +72,11 @@ operation! {
     clusters_memory_policy_change(path cluster: &str, json body: &MemoryPolicyPatch) -> WriteResponse;
 }
 operation! {
+    /// Sets whether a cluster powers idle hosts off, and how many stay on.
+    ClustersPowerSavingChangeOperation: PATCH "/v1/clusters/{cluster}/power-saving" idempotency_key;
+    clusters_power_saving_change(path cluster: &str, json body: &PowerSavingPatch) -> WriteResponse;
+}
+operation! {
     /// Changes the given limits of a cluster's quota. `null` removes a limit.
     ClustersQuotaChangeOperation: PATCH "/v1/clusters/{cluster}/quota" idempotency_key;
     clusters_quota_change(path cluster: &str, json body: &QuotaPatch) -> WriteResponse;

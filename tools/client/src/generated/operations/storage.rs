@@ -92,9 +92,35 @@ operation! {
     storage_data_center_move_domain(path domain: &str, json body: &DataCenterChoice) -> WriteResponse;
 }
 operation! {
+    /// Whether the domain encrypts new disks, and which of its disks are encrypted.
+    StorageEncryptionOperation: GET "/v1/storage/{domain}/encryption";
+    storage_encryption(path domain: &str) -> Item<DomainEncryption>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Sets whether the disks that are created on the domain or moved to it are encrypted.
+    StorageEncryptionSetOperation: PUT "/v1/storage/{domain}/encryption" idempotency_key;
+    storage_encryption_set(path domain: &str, json body: &DomainEncryptionSet) -> WriteResponse;
+}
+operation! {
+    /// Returns the key of the domain's encrypted volumes, and generates it if the domain has none.
+    StorageExportKeyOperation: POST "/v1/storage/{domain}/export-key";
+    storage_export_key(path domain: &str, json body: &EmptyBody) -> DomainPassphrase;
+}
+operation! {
     /// Adds the space that the LUNs of a block domain have gained on the array. Fails if none has.
     StorageGrowOperation: POST "/v1/storage/{domain}/grow" idempotency_key;
     storage_grow(path domain: &str, json body: &DomainGrow) -> WriteResponse;
+}
+operation! {
+    /// Supplies the key of an imported domain. Any other key than the one that the domain has is rejected.
+    StorageKeyImportOperation: PUT "/v1/storage/{domain}/key" idempotency_key;
+    storage_key_import(path domain: &str, json body: &DomainPassphrase) -> WriteResponse;
 }
 operation! {
     /// Adds empty LUNs to a block domain.

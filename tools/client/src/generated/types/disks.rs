@@ -37,6 +37,8 @@ object! {
     copy_of: optional_nullable String,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
+    /// Encrypt the disk even if its domain does not by default. The copy of an encrypted disk is always encrypted.
+    encrypted: optional bool,
     /// The id of the new object, which only a site admin may choose. Default: a new one.
     id: optional_nullable String,
     name: optional String,
@@ -54,6 +56,11 @@ object! {
     wipe: optional bool,
     /// Deleted with the VM that it is attached to.
     with_vm: optional bool,
+}
+object! {
+    DiskEncryption;
+    /// Null until the disk has a volume.
+    status: nullable EncryptionStatus,
 }
 object! {
     DiskExtents;
@@ -117,6 +124,13 @@ object! {
     job: nullable JobId,
     upload: nullable UploadView,
 }
+enumeration! {
+    /// How much of the data that was written to a disk and its snapshots is encrypted.
+    EncryptionStatus: External;
+    Encrypted = "encrypted",
+    Partial = "partial",
+    Unencrypted = "unencrypted",
+}
 object! {
     ExtentView;
     start: required u64,
@@ -133,6 +147,62 @@ enumeration! {
     Vhdx = "vhdx",
     Vdi = "vdi",
     Iso = "iso",
+}
+object! {
+    /// `POST /v1/image-sources`.
+    ImageSourceCreate new(name: String, url: String, every_minutes: u32, keep: u32);
+    /// Also the name of the disk with the newest version.
+    name: required String,
+    /// http or https. Its credentials and query are never shown.
+    url: required String,
+    every_minutes: required u32,
+    /// The number of newest versions that are kept even if they are unused.
+    keep: required u32,
+    /// A list of SHA-256 or SHA-512 checksums that includes the file of `url`.
+    checksum_url: optional_nullable String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// Default: as for a new disk.
+    storage: optional_nullable String,
+}
+object! {
+    /// `PATCH /v1/image-sources/{source}`.
+    ImageSourcePatch new();
+    checksum_url: optional_nullable String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    every_minutes: optional_nullable u32,
+    keep: optional_nullable u32,
+    remove_checksum_url: optional bool,
+    /// For later versions.
+    storage: optional_nullable String,
+    url: optional_nullable String,
+}
+object! {
+    ImageSourceView;
+    name: required String,
+    /// Without the credentials and the query.
+    url: required String,
+    storage: required String,
+    every_minutes: required u32,
+    keep: required u32,
+    /// Whether a refresh is running or requested.
+    is_refreshing: required bool,
+    /// Newest first.
+    versions: required Vec<ImageVersionView>,
+    /// When the last refresh ended.
+    checked: optional_nullable String,
+    checksum_url: optional_nullable String,
+    /// The error of the last refresh.
+    failure: optional_nullable String,
+}
+object! {
+    ImageVersionView;
+    number: required u32,
+    disk: required DiskId,
+    /// The name of the disk.
+    name: required String,
+    checksum: required String,
 }
 object! {
     LayerView;

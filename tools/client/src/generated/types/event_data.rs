@@ -456,6 +456,12 @@ object! {
     ha_reservation: optional bool,
 }
 object! {
+    /// The settings for powering idle hosts off were changed.
+    ClusterPowerSavingChangedEvent;
+    cluster: required ClusterId,
+    settings: required PowerSavingSettings,
+}
+object! {
     /// The cluster was deleted with its roles and policies.
     ClusterRemovedEvent;
     cluster: required ClusterId,
@@ -622,6 +628,11 @@ object! {
     definition: required StoredDisk,
 }
 object! {
+    /// All volumes that the disk gets from now on are encrypted.
+    DiskEncryptionOrderedEvent;
+    disk: required DiskId,
+}
+object! {
     /// A job may write to the disk's top from now on, so the content counts as changed however the job ends.
     DiskOverwriteBeganEvent;
     disk: required DiskId,
@@ -659,7 +670,7 @@ object! {
     warning_percent: required u32,
     /// Below this much free space, only running guests get more. Default: 5 GiB, or 5 % of a domain below 100 GiB.
     critical_bytes: optional_nullable u64,
-    /// The CHAP password of its iSCSI target.
+    /// The CHAP password of its iSCSI target, or the key of its Ceph client.
     secret: optional_nullable String,
 }
 object! {
@@ -669,11 +680,33 @@ object! {
     definition: required Domain,
 }
 object! {
+    /// The default for the disks that are created on the domain or moved to it has changed.
+    DomainEncryptionChangedEvent;
+    domain: required DomainId,
+    name: required String,
+    by_default: required bool,
+}
+object! {
     /// This host became the domain's metadata owner, with `generation` as its fencing token.
     DomainKeeperChangedEvent;
     domain: required DomainId,
     host: required HostId,
     generation: required u64,
+}
+object! {
+    /// The passphrase of all encrypted volumes on one domain.
+    DomainKey secret(secret);
+    /// A hash of the key, in hexadecimal. The domain's metadata has it too.
+    fingerprint: required String,
+    /// Absent after an import from another site, until an administrator supplies the key.
+    secret: optional_nullable String,
+}
+object! {
+    /// The key of the domain's encrypted volumes was generated or supplied, or an import has found its fingerprint.
+    DomainKeyDefinedEvent;
+    domain: required DomainId,
+    name: required String,
+    definition: required DomainKey,
 }
 object! {
     /// A host lost or regained access to the storage domain.
@@ -1028,6 +1061,21 @@ enumeration! {
     HostEvicted(Box<HostEvictedEvent>) = "HostEvicted",
     LunDefined(Box<LunDefinedEvent>) = "LunDefined",
     LunRemoved(Box<LunRemovedEvent>) = "LunRemoved",
+    ImageSourceDefined(Box<ImageSourceDefinedEvent>) = "ImageSourceDefined",
+    ImageSourceRemoved(Box<ImageSourceRemovedEvent>) = "ImageSourceRemoved",
+    ImageRefreshRequested(Box<ImageRefreshRequestedEvent>) = "ImageRefreshRequested",
+    ImageRefreshStarted(Box<ImageRefreshStartedEvent>) = "ImageRefreshStarted",
+    ImageRefreshEnded(Box<ImageRefreshEndedEvent>) = "ImageRefreshEnded",
+    ImageVersionDefined(Box<ImageVersionDefinedEvent>) = "ImageVersionDefined",
+    ClusterPowerSavingChanged(Box<ClusterPowerSavingChangedEvent>) = "ClusterPowerSavingChanged",
+    HostPowerSavingBegan(Box<HostPowerSavingBeganEvent>) = "HostPowerSavingBegan",
+    HostWentOffline(Box<HostWentOfflineEvent>) = "HostWentOffline",
+    HostWakeRequested(Box<HostWakeRequestedEvent>) = "HostWakeRequested",
+    HostPowerSavingFailed(Box<HostPowerSavingFailedEvent>) = "HostPowerSavingFailed",
+    HostPowerSavingEnded(Box<HostPowerSavingEndedEvent>) = "HostPowerSavingEnded",
+    DomainEncryptionChanged(Box<DomainEncryptionChangedEvent>) = "DomainEncryptionChanged",
+    DomainKeyDefined(Box<DomainKeyDefinedEvent>) = "DomainKeyDefined",
+    DiskEncryptionOrdered(Box<DiskEncryptionOrderedEvent>) = "DiskEncryptionOrdered",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -1439,6 +1487,22 @@ object! {
     is_manual: required bool = "asked",
 }
 object! {
+    /// An idle host is put into maintenance and powered off, until it is needed again.
+    HostPowerSavingBeganEvent;
+    host: required HostId,
+}
+object! {
+    /// An operator took over a host that power saving had powered off. It stays in maintenance.
+    HostPowerSavingEndedEvent;
+    host: required HostId,
+}
+object! {
+    /// Power saving could not power a host off, or the host did not return.
+    HostPowerSavingFailedEvent;
+    host: required HostId,
+    action: required PowerAction,
+}
+object! {
     /// The host reported the CPU models that it can provide to guests.
     HostProcessorReportedEvent;
     host: required HostId,
@@ -1545,10 +1609,73 @@ object! {
     count: required u32,
 }
 object! {
+    /// A host that power saving has powered off is needed again.
+    HostWakeRequestedEvent;
+    host: required HostId,
+    reason: required WakeReason,
+}
+object! {
     /// The host suspended its watchdog's reset because fencing is disarmed, or resumed it.
     HostWatchdogChangedEvent;
     host: required HostId,
     is_suspended: required bool,
+}
+object! {
+    /// A host that power saving powers off has stopped responding, as expected.
+    HostWentOfflineEvent;
+    host: required HostId,
+}
+object! {
+    /// `version` is the number of the new version, if the image has changed.
+    ImageRefreshEndedEvent;
+    name: required String,
+    failure: optional_nullable String,
+    version: optional_nullable u32,
+}
+object! {
+    /// A user has requested a refresh ahead of the schedule.
+    ImageRefreshRequestedEvent;
+    name: required String,
+}
+object! {
+    /// The leader checks the URL, and may upload a new version as this disk.
+    ImageRefreshStartedEvent;
+    name: required String,
+    disk: required DiskId,
+}
+object! {
+    /// An image source was created or changed. A new URL ends the running refresh, and requests another.
+    ImageSourceDefinedEvent;
+    name: required String,
+    settings: required ImageSourceSettings,
+}
+object! {
+    /// An image source was deleted. Its versions stay as ordinary disks.
+    ImageSourceRemovedEvent;
+    name: required String,
+}
+object! {
+    ImageSourceSettings;
+    url: required SealedUrl,
+    domain: required DomainId,
+    /// `keep` counts the newest version too.
+    schedule: required SnapshotSchedule,
+    /// A list of checksums that includes the image.
+    checksum_url: optional_nullable SealedUrl,
+}
+object! {
+    /// A disk that a refresh has created. The newest one has the name of its source.
+    ImageVersion;
+    source: required String,
+    number: required u32,
+    /// `ALGORITHM:HEX`: the published checksum, or else that of the unpacked image.
+    checksum: required String,
+}
+object! {
+    /// The disk is a version of an image source, until it is renamed.
+    ImageVersionDefinedEvent;
+    disk: required DiskId,
+    version: required ImageVersion,
 }
 object! {
     /// A named size. A VM copies it, so a later change of the type affects no VM.
@@ -2125,6 +2252,13 @@ enumeration! {
     /// hosts.
     Registered(RegistrationStatusRegistered) = "registered",
     Failed(RegistrationStatusFailed) = "failed",
+    /// The `address:port/nonce` of the only Ceph client through which the host can write to the domain.
+    CephClient(RegistrationStatusCephClient) = "ceph_client",
+}
+object! {
+    /// The `address:port/nonce` of the only Ceph client through which the host can write to the domain.
+    RegistrationStatusCephClient;
+    address: required String,
 }
 object! {
     RegistrationStatusFailed;
@@ -2301,6 +2435,12 @@ enumeration! {
     Network(NetworkKey) = "network",
     /// All objects of a project that is not built in. Level 13.
     Project(ProjectId) = "project",
+}
+object! {
+    SealedUrl;
+    /// Without the credentials and the query.
+    shown: required String,
+    sealed: required EncryptedSecret,
 }
 object! {
     /// NICs and rules refer to it by name, so it cannot be renamed. These rules allow, and their order has no effect.
@@ -3098,11 +3238,26 @@ enumeration! {
     Changes(BackupChanges) = "changes",
     /// The image file of an overwrite. Level 13.
     Staged(StagedImage) = "staged",
+    /// A copy of this overlay alone, on the same parent. Level 13.
+    Layer(VolumeId) = "layer",
 }
 object! {
     /// The number of voters was set. It applies once the site has that many hosts.
     VoterCountChangedEvent;
     voters: required u32,
+}
+enumeration! {
+    /// Why a host is powered on again. Encoded by position: add variants at the end.
+    WakeReason: External;
+    Operator = "operator",
+    Disabled = "disabled",
+    Reserve = "reserve",
+    WaitingVm = "waiting_vm",
+    HighAvailability = "high_availability",
+    Quorum = "quorum",
+    Role = "role",
+    Upgrade = "upgrade",
+    Certificate = "certificate",
 }
 object! {
     Webhook;

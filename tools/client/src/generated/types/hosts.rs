@@ -508,6 +508,12 @@ object! {
     vf: optional_nullable VirtualFunction,
 }
 object! {
+    HostPowerSavingView;
+    phase: required PowerSavingPhase,
+    /// Why the host is off or starting, or what has failed, with the next step.
+    message: required String,
+}
+object! {
     HostSample;
     cpu: optional CpuTimes,
     /// Pressure stall time for CPU, memory and I/O. Absent if the kernel is built without it.
@@ -599,6 +605,8 @@ object! {
     machine: nullable HostMachine,
     /// Absent until the host has reported its topology, which needs feature level 12.
     numa_nodes: optional Vec<NumaNodeView>,
+    /// Present from the moment that power saving powers the host off until it is active again.
+    power_saving: optional_nullable HostPowerSavingView,
 }
 enumeration! {
     HostViewUpgrade: External;
@@ -830,6 +838,13 @@ object! {
     action: required PowerAction,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
+}
+enumeration! {
+    PowerSavingPhase: External;
+    Off = "off",
+    Starting = "starting",
+    PowerOffFailed = "power_off_failed",
+    PowerOnFailed = "power_on_failed",
 }
 enumeration! {
     /// When a primary member that has recovered becomes active again.

@@ -19,6 +19,7 @@ enumeration! {
     CheckpointMerge = "checkpoint_merge",
     LiveRestore = "live_restore",
     Overwrite = "overwrite",
+    Sparsify = "sparsify",
 }
 object! {
     JobView;

@@ -182,6 +182,7 @@ object! {
     dry_run: optional bool,
     memory: optional_nullable MemoryPolicyPatch,
     policies: optional_nullable ClusterPatch,
+    power_saving: optional_nullable PowerSavingPatch,
     settings: optional_nullable ClusterBody,
 }
 object! {
@@ -199,6 +200,7 @@ object! {
     /// The description, and the CPU model that an admin has chosen.
     settings: required ClusterSettings,
     memory: optional MemoryPolicy,
+    power_saving: optional PowerSavingSettings,
 }
 object! {
     Counts;
@@ -355,6 +357,24 @@ object! {
     /// Hosts that run low on memory merge identical pages of the guests that start or migrate from now on. Guests can
     /// then detect what other guests have in memory.
     ksm: optional_nullable bool,
+}
+object! {
+    /// Omitted fields are unchanged.
+    PowerSavingPatch new();
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// The number of idle hosts that stay on: 0 to 500.
+    hosts_in_reserve: optional_nullable u32,
+    /// Power idle hosts off, and on when they are needed. Requires the scheduling policy `power_saving`.
+    power_off_idle_hosts: optional_nullable bool,
+}
+object! {
+    /// oVirt's `EnableAutomaticHostPowerManagement` and `HostsInReserve`.
+    PowerSavingSettings;
+    /// Power idle hosts off and on, while the scheduling policy is `power_saving`.
+    power_off_idle_hosts: required bool,
+    /// The number of idle hosts that stay on.
+    hosts_in_reserve: required u32,
 }
 enumeration! {
     PredictedOutcome: External;

@@ -3,6 +3,14 @@
 use crate::macros::*;
 
 object! {
+    /// The client's cephx key is the secret of the domain.
+    CephAccess new(monitors: Vec<String>, client: String);
+    /// Each is `address:port`. Port 3300 selects messenger v2.
+    monitors: required Vec<String>,
+    /// The cephx user, without `client.`.
+    client: required String,
+}
+object! {
     /// `PUT /v1/storage/{domain}/data-center`.
     DataCenterChoice new(data_center: String);
     /// Name or id.
@@ -16,7 +24,7 @@ object! {
     place: required DomainLocation,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
-    /// For CHAP.
+    /// The CHAP password, or the key of the Ceph client.
     password: optional_nullable String,
 }
 object! {
@@ -34,6 +42,25 @@ object! {
     snapshots: required u64,
     /// Notes on items that are not imported.
     notes: required Vec<String>,
+}
+object! {
+    DomainEncryption;
+    by_default: required bool,
+    /// The first 32 digits of the key's SHA-256. Null until the domain needs a key.
+    fingerprint: nullable String,
+    /// The key has to be supplied, after an import from another site or a recovery that has lost it.
+    is_key_missing: required bool,
+    /// The names of the domain's disks, by their status.
+    encrypted: required Vec<String>,
+    partial: required Vec<String>,
+    unencrypted: required Vec<String>,
+}
+object! {
+    DomainEncryptionSet new(by_default: bool);
+    /// Encrypt the disks that are created on the domain or moved to it. The disks that it has are unchanged.
+    by_default: required bool,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
 }
 object! {
     DomainExtend new(luns: Vec<String>);
@@ -65,6 +92,10 @@ enumeration! {
     /// Block devices that all hosts see under the same names, once they are logged in: paths, WWIDs, or the LUN numbers
     /// of an iSCSI target.
     Block(DomainLocationBlock) = "block",
+    /// A directory of a Ceph file system, which hosts mount.
+    Cephfs(DomainLocationCephfs) = "cephfs",
+    /// An RBD image, which hosts map as the only LUN of a block domain.
+    Rbd(DomainLocationRbd) = "rbd",
 }
 object! {
     /// Block devices that all hosts see under the same names, once they are logged in: paths, WWIDs, or the LUN numbers
@@ -72,6 +103,13 @@ object! {
     DomainLocationBlock new(luns: Vec<String>);
     luns: required Vec<String>,
     iscsi: optional_nullable Iscsi,
+}
+object! {
+    /// A directory of a Ceph file system, which hosts mount.
+    DomainLocationCephfs new(ceph: CephAccess, file_system: String, path: String);
+    ceph: required CephAccess,
+    file_system: required String,
+    path: required String,
 }
 object! {
     /// A directory of one host.
@@ -86,9 +124,24 @@ object! {
     version: optional_nullable String,
 }
 object! {
+    /// An RBD image, which hosts map as the only LUN of a block domain.
+    DomainLocationRbd new(ceph: CephAccess, pool: String, image: String);
+    ceph: required CephAccess,
+    pool: required String,
+    image: required String,
+}
+object! {
     /// A directory on a file system that all hosts have mounted.
     DomainLocationShared new(path: String);
     path: required String,
+}
+object! {
+    /// The LUKS passphrase of all encrypted volumes on a domain.
+    DomainPassphrase new(key: String) secret(key);
+    /// 64 hexadecimal digits.
+    key: required String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
 }
 object! {
     /// Omitted fields are unchanged.
@@ -129,7 +182,8 @@ object! {
 object! {
     DomainReservations;
     enabled: required bool,
-    /// A reachable host has seen that all LUNs reject the writes of unregistered hosts.
+    /// A reachable host has seen that all LUNs reject the writes of unregistered hosts. On Ceph, all reachable hosts
+    /// are registered.
     reserved: required bool,
     /// The hosts of the domain's data center, if reservations are enabled.
     hosts: required Vec<HostRegistration>,
@@ -154,7 +208,7 @@ object! {
     DomainView;
     id: required DomainId,
     name: required String,
-    /// `local`, `shared`, `nfs`, `block` or `iscsi`.
+    /// `local`, `shared`, `nfs`, `block`, `iscsi`, `cephfs` or `rbd`.
     kind: required String,
     /// A short description of the location.
     location: required String,
@@ -179,8 +233,10 @@ object! {
 object! {
     HostRegistration;
     host: required String,
-    /// The reservation key, as `sg_persist` prints it. Anyone who reaches the LUN can read it.
+    /// The reservation key, as `sg_persist` prints it. Anyone who reaches the LUN can read it. Empty on Ceph.
     key_hex: required String,
+    /// The address and nonce of the host's Ceph client, as `ceph osd blocklist ls` prints them.
+    ceph_client: nullable String,
     /// `unregistered`, `registering`, `registered`, `failed` or `evicted`.
     status: required String,
     error: nullable String,

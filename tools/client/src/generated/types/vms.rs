@@ -399,7 +399,9 @@ object! {
     /// An administrator account that logs in with an SSH key.
     user: optional_nullable FirstUserBody,
     /// User data, at most 16 KiB: `#cloud-config`, a script that starts with `#!`, a MIME message, or any other format
-    /// that cloud-init detects by its first line. From feature level 13, also an Ignition config.
+    /// that cloud-init detects by its first line. From feature level 13, also an Ignition config. Responses have
+    /// `******`, except `GET /v1/vms/{vm}` for those who may change the VM. In a change, that value keeps the user
+    /// data.
     user_data: optional_nullable String,
 }
 object! {
@@ -1283,6 +1285,7 @@ object! {
     /// clients of earlier releases reject unknown fields.
     uefi_variables: optional_nullable String,
     /// A Windows unattend file (answer file), which the guest gets on an additional CD-ROM. Omitted from JSON if empty.
+    /// Responses have `******`, except `GET /v1/vms/{vm}` for those who may change the VM.
     unattend: optional String,
     /// USB devices of the host. Omitted from JSON if there are none.
     usb_devices: optional Vec<HostDeviceRequest>,
@@ -1378,7 +1381,7 @@ object! {
     /// the path of the first disk with `.efivars` appended.
     uefi_variables: optional_nullable String,
     /// The XML text of a Windows unattend file (answer file), at most 64 KiB, which the guest gets on an additional
-    /// CD-ROM. Every viewer of the VM can read it. An empty string removes it.
+    /// CD-ROM. Only those who may change the VM can read it. `******` keeps it, and an empty string removes it.
     unattend: optional_nullable String,
     /// USB devices of the host.
     usb_devices: optional_nullable Vec<HostDeviceRequest>,
