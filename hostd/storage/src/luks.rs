@@ -49,8 +49,8 @@ pub(crate) fn format(container: &Path, id: VolumeId, passphrase: &str) -> Result
     CRYPTSETUP.finish(&mut command).map(drop)
 }
 
-/// For the copy of a volume from another domain, which nothing has opened yet.
-pub fn change_passphrase(container: &Path, old: &str, new: &str) -> Result {
+/// For the copy of a volume from another domain.
+pub(crate) fn change_passphrase(container: &Path, old: &str, new: &str) -> Result {
     let mut command = cryptsetup("luksChangeKey", &format!("{old}{new}"))?;
     command.args(KEY_DERIVATION).args(["--key-file", STANDARD_INPUT]);
     command.arg(format!("--keyfile-size={}", old.len())).arg(format!("--new-keyfile-offset={}", old.len()));

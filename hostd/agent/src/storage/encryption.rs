@@ -4,10 +4,9 @@ use std::sync::Weak;
 
 use hostd_api::rows::Message;
 use statemachine::command::StorageReport;
-use statemachine::storage::{DomainId, VolumeCopy};
-use statemachine::{State, reasons};
-use storage::luks::{self, DomainKeys};
-use storage::work::Work;
+use statemachine::reasons;
+use statemachine::storage::DomainId;
+use storage::luks::DomainKeys;
 use storage::{Error, Result};
 
 use super::Storage;
@@ -22,7 +21,7 @@ impl DomainKeys for KeysFromLeader {
 }
 
 /// The key is not cached: a host needs it only to open a volume, which it does on an order of the leader.
-fn passphrase(storage: &Storage, domain: DomainId, may_create: bool) -> Result<String> {
+pub(super) fn passphrase(storage: &Storage, domain: DomainId, may_create: bool) -> Result<String> {
     let log = &storage.log;
     if may_create && !log.fold().state.domain_keys.contains(&domain) {
         let member = storage.member.get().ok_or(Error::Interrupted)?.clone();
@@ -31,34 +30,6 @@ fn passphrase(storage: &Storage, domain: DomainId, may_create: bool) -> Result<S
     }
     let cluster = log.cluster.clone();
     log.wait(async move { domain_keys::fetch(&*cluster, domain).await })?.map_err(Error::Refused)
-}
-
-/// The encrypted copies of a mirror, which arrive with the key and the backing file of their originals.
-pub(super) struct MirroredVolumes(Vec<(VolumeCopy, [String; 2])>);
-
-impl MirroredVolumes {
-    /// Fetches the keys before the guest is paused.
-    pub(super) fn prepare(storage: &Storage, state: &State, copies: &[VolumeCopy]) -> Result<MirroredVolumes> {
-        let keys = |copy: &VolumeCopy| {
-            let (from, to) =
-                state.volumes.get(&copy.from).zip(state.volumes.get(&copy.to)).ok_or(Error::Interrupted)?;
-            Ok((*copy, [passphrase(storage, from.domain, false)?, passphrase(storage, to.domain, true)?]))
-        };
-        copies.iter().filter(|copy| copy.to.is_encrypted()).map(keys).collect::<Result<_>>().map(MirroredVolumes)
-    }
-
-    pub(super) fn adapt(&self, work: &Work<'_>) -> Result {
-        let state = work.permit.state();
-        for (copy, [old, new]) in &self.0 {
-            let (from, to) =
-                state.volumes.get(&copy.from).zip(state.volumes.get(&copy.to)).ok_or(Error::Interrupted)?;
-            luks::change_passphrase(&work.volumes.container(copy.to, to)?, old, new)?;
-            if let Some(parent) = to.parent.filter(|parent| Some(*parent) != from.parent) {
-                work.rebase(copy.to, parent)?;
-            }
-        }
-        Ok(())
-    }
 }
 
 pub(super) fn alarm(storage: &Storage, domain: DomainId, name: &str) -> Option<Message> {

@@ -15,7 +15,6 @@ use storage::volumes::Layer;
 use storage::work::{Permit, Work};
 use storage::{Error, PathContext, Result};
 
-use super::encryption::MirroredVolumes;
 use super::guest::Guest;
 use super::{Storage, backup, locked, mirror, write_ahead};
 use crate::reconcile::guest_files;
@@ -130,16 +129,14 @@ impl Permit for Run<'_> {
 impl Run<'_> {
     fn all(&self, attempt: &Attempt) -> Result<Outcome> {
         let work = Work { volumes: &self.storage.volumes, permit: self };
-        match self.state().current_attempt(self.token).map(|(_, job)| job.mirror()) {
-            Some(Some((copies, _))) => {
-                let encrypted = MirroredVolumes::prepare(self.storage, &self.state(), copies)?;
+        match self.state().current_attempt(self.token).map(|(_, job)| job.mirror().is_some()) {
+            Some(true) => {
                 let done = Outcome::Done { sizes: BTreeMap::new(), frozen: false };
                 mirror::receive(self.storage, self.token)?;
-                encrypted.adapt(&work)?;
                 // The guest is paused now. The mirror has set each file's size and allocation, and checked each write.
                 return attempt.written().try_for_each(|volume| work.check_format(volume)).map(|()| done);
             }
-            Some(None) => {}
+            Some(false) => {}
             None => return Ok(Outcome::Interrupted),
         }
         if let Some(guest) = self.guest.as_ref().filter(|_| !attempt.tasks.is_empty()) {

@@ -149,7 +149,7 @@ impl<'a> Copy<'a> {
 }
 
 /// A volume names its parent by the bare id, and all ids have the same length, so nothing else in the header moves.
-fn rename_backing_file(start: &mut [u8], parent: VolumeCopy) -> Result {
+pub(super) fn rename_backing_file(start: &mut [u8], parent: VolumeCopy) -> Result {
     let (old, new) = (parent.from.to_string(), parent.to.to_string());
     let place = || {
         let offset = usize::try_from(u64::from_be_bytes(*start.get(8..)?.first_chunk()?)).ok()?;

@@ -7,15 +7,16 @@ use backon::{ConstantBuilder, Retryable};
 use hostd_api::problem::Code;
 use statemachine::command::StorageReport;
 use statemachine::network::NetworkRole;
-use statemachine::storage::{Allocation, DomainId, Progress, VolumeCopy};
+use statemachine::storage::{Allocation, DomainId, Progress, StoredVolume, VolumeCopy};
 use statemachine::{Seq, State};
-use storage::mirror::{self, Observer, TargetFile};
+use storage::mirror::{self, EncryptedCopy, Observer, TargetFile};
 use storage::reserve::Reserve;
 use storage::{Error, Result};
 
 use super::MIRROR_PROTOCOL;
 use super::link::Link;
 use crate::storage::Storage;
+use crate::storage::encryption::passphrase;
 use crate::storage::worker::PROGRESS_INTERVAL;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -27,6 +28,7 @@ struct Target<'a> {
     token: Seq,
     domain: DomainId,
     reported: Cell<Instant>,
+    encrypted: Vec<EncryptedCopy>,
 }
 
 impl Target<'_> {
@@ -36,6 +38,10 @@ impl Target<'_> {
         let log = &self.storage.log;
         let is_current = !log.ending.is_cancelled() && log.fold().state.current_attempt(self.token).is_some();
         is_current.then_some(()).ok_or(Error::Interrupted)
+    }
+
+    fn adapt_encrypted_copies(&self) -> Result {
+        self.encrypted.iter().try_for_each(|copy| copy.adapt(&self.storage.volumes))
     }
 }
 
@@ -54,6 +60,8 @@ impl Observer for Target<'_> {
     }
 
     fn synchronized(&self) -> Result {
+        // The incoming guest opens the copies after this report.
+        self.adapt_encrypted_copies()?;
         loop {
             match self.storage.log.report_blocking(StorageReport::Synchronized { token: self.token }) {
                 // There is no leader at the moment.
@@ -75,6 +83,8 @@ pub(in crate::storage) fn receive(storage: &Storage, token: Seq) -> Result {
     };
     let (vm, migration, copies, domain) = known().ok_or(Error::Interrupted)?;
     let files = copies.iter().map(|copy| file(storage, state, *copy)).collect::<Result<Vec<_>>>()?;
+    let encrypted = copies.iter().filter(|copy| copy.to.is_encrypted());
+    let encrypted = encrypted.map(|copy| encrypted_copy(storage, state, *copy)).collect::<Result<_>>()?;
 
     let member = storage.member.get().ok_or(Error::Interrupted)?.clone();
     let (source, path) = (migration.from, format!("/v1/vms/{vm}/migrations/{}/disks", migration.id));
@@ -87,10 +97,10 @@ pub(in crate::storage) fn receive(storage: &Storage, token: Seq) -> Result {
     })?;
     let failed = |why: String| Error::Refused(format!("cannot connect to the source host for the disks: {why}"));
     let (remote, _) = connected.map_err(|problem| failed(problem.detail.clone()))?;
-    let target = Target { storage, token, domain, reported: Cell::new(Instant::now()) };
+    let target = Target { storage, token, domain, reported: Cell::new(Instant::now()), encrypted };
     let is_wanted = || target.check().is_ok();
     let mut link = Link::new(&log.runtime, remote, is_wanted).map_err(|error| failed(error.to_string()))?;
-    mirror::receive(&mut link, &files, &target)
+    mirror::receive(&mut link, &files, &target).and_then(|()| target.adapt_encrypted_copies())
 }
 
 fn file(storage: &Storage, state: &State, copy: VolumeCopy) -> Result<TargetFile> {
@@ -99,11 +109,17 @@ fn file(storage: &Storage, state: &State, copy: VolumeCopy) -> Result<TargetFile
     Ok(TargetFile {
         path: storage.volumes.store(volume.domain)?.file(copy.to).ok_or(Error::Interrupted)?,
         preallocated: volume.allocation == Allocation::Preallocated,
-        parent: original
-            .parent
-            .zip(volume.parent)
-            // The header of an encrypted image is changed after the copy.
-            .filter(|(from, to)| from != to && !copy.to.is_encrypted())
-            .map(|(from, to)| VolumeCopy { from, to }),
+        parent: copied_parent(original, volume).filter(|_| !copy.to.is_encrypted()),
     })
+}
+
+fn encrypted_copy(storage: &Storage, state: &State, copy: VolumeCopy) -> Result<EncryptedCopy> {
+    let (original, volume) =
+        state.volumes.get(&copy.from).zip(state.volumes.get(&copy.to)).ok_or(Error::Interrupted)?;
+    let passphrases = [passphrase(storage, original.domain, false)?, passphrase(storage, volume.domain, true)?];
+    Ok(EncryptedCopy::new(copy.to, volume.clone(), copied_parent(original, volume), passphrases))
+}
+
+fn copied_parent(original: &StoredVolume, copy: &StoredVolume) -> Option<VolumeCopy> {
+    original.parent.zip(copy.parent).filter(|(from, to)| from != to).map(|(from, to)| VolumeCopy { from, to })
 }

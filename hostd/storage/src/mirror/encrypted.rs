@@ -1,0 +1,52 @@
+//! An encrypted volume is mirrored as ciphertext, so its copy has the passphrase and the backing file of the original.
+
+use std::cell::RefCell;
+
+use statemachine::storage::{StoredVolume, VolumeCopy, VolumeId};
+
+use super::target::rename_backing_file;
+use crate::direct::{BLOCK, DirectFile};
+use crate::volumes::Volumes;
+use crate::{Result, luks};
+
+pub struct EncryptedCopy {
+    id: VolumeId,
+    volume: StoredVolume,
+    /// The backing volume, if that is copied too.
+    parent: Option<VolumeCopy>,
+    /// Of the source's and of the target's domain.
+    passphrases: [String; 2],
+    /// The first blocks of the container and of the image as they were adapted last.
+    adapted: RefCell<[Vec<u8>; 2]>,
+}
+
+impl EncryptedCopy {
+    pub fn new(
+        id: VolumeId,
+        volume: StoredVolume,
+        parent: Option<VolumeCopy>,
+        passphrases: [String; 2],
+    ) -> EncryptedCopy {
+        EncryptedCopy { id, volume, parent, passphrases, adapted: RefCell::default() }
+    }
+
+    /// Call it between two rounds. It changes only the headers that the mirror has sent again since the last call.
+    pub fn adapt(&self, volumes: &Volumes) -> Result {
+        let ([old, new], [luks_header, image_header]) = (&self.passphrases, &mut *self.adapted.borrow_mut());
+        let container = volumes.container(self.id, &self.volume)?;
+        let read_luks_header = || DirectFile::open(&container, false)?.read(0, BLOCK);
+        if read_luks_header()? != *luks_header {
+            luks::change_passphrase(&container, old, new)?;
+            *luks_header = read_luks_header()?;
+        }
+        let Some(parent) = self.parent else { return Ok(()) };
+        let image = DirectFile::open(&volumes.layer(self.id, &self.volume)?.path, true)?;
+        let mut found = image.read(0, BLOCK)?;
+        if found != *image_header {
+            rename_backing_file(&mut found, parent)?;
+            image.write(0, &found)?;
+            *image_header = found;
+        }
+        Ok(())
+    }
+}
