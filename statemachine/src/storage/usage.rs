@@ -40,7 +40,10 @@ impl<'a> Usage<'a> {
         // If part of a disk is on a domain that is not imported yet, the references to its other volumes are unknown.
         let incomplete =
             state.disks.iter().filter(|(id, disk)| disk.top.is_some() && state.chain_of_disk(**id).is_none());
-        let incomplete: BTreeSet<DiskId> = incomplete.map(|(id, _)| *id).collect();
+        // A snapshot on another branch can be that part, although the top's own chain is complete.
+        let of_snapshots = state.snapshots.values().flat_map(|snapshot| &snapshot.volumes);
+        let of_snapshots = of_snapshots.filter(|(_, head)| state.chain(**head).is_none()).map(|(disk, _)| *disk);
+        let incomplete: BTreeSet<DiskId> = incomplete.map(|(id, _)| *id).chain(of_snapshots).collect();
         busy.extend(state.volumes.iter().filter(|(_, volume)| incomplete.contains(&volume.disk)).map(|(id, _)| *id));
         let mut needed: BTreeMap<VolumeId, u32> = named.iter().chain(&busy).map(|id| (*id, 0)).collect();
         let mut to_follow: Vec<VolumeId> = needed.keys().copied().collect();

@@ -295,3 +295,21 @@ fn no_guest_opens_a_top_whose_header_a_fenced_host_may_still_write() {
         assert_eq!(site.state().chain_of_disk(disk).unwrap().len(), 2, "the extra layer is merged afterwards");
     }
 }
+
+/// An unfinished move can leave a snapshot on one domain, and its backing volume on another that is imported first.
+#[test]
+fn a_volume_that_may_back_a_snapshot_on_a_missing_domain_is_not_deleted() {
+    let mut site = Site::new();
+    let vm = site.cluster.vm("web");
+    site.ok(StorageCommand::SnapshotCreate { vm, name: None, note: String::new(), memory: false });
+    let mut state = site.state();
+    let (id, mut snapshot) = state.snapshots_of(vm).into_iter().map(|(id, it)| (id, it.clone())).next().unwrap();
+    let [backing, missing] = [1, 2].map(|id| statemachine::storage::VolumeId(uuid::Uuid::from_u128(id)));
+    let volume = snapshot.volumes.values_mut().next().unwrap();
+    state.volumes.insert(backing, state.volumes.get(volume).unwrap().clone());
+    let unused = |state: &_| statemachine::storage::usage::Usage::of(state).unused().map(|it| it.0).collect::<Vec<_>>();
+    assert_eq!(unused(&state), [backing]);
+    *volume = missing;
+    state.snapshots.insert((vm, id), snapshot);
+    assert_eq!(unused(&state), []);
+}
