@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{DiskId, DomainId, MIB, Snapshot, VolumeId};
+use super::{DiskId, DomainId, MIB, VolumeId};
 use crate::state::{Sealed, State};
 
 pub(crate) const ENCRYPTION_LEVEL: u32 = 13;
@@ -77,7 +77,10 @@ impl State {
     pub fn encryption_statuses(&self) -> BTreeMap<DiskId, EncryptionStatus> {
         let tops = self.disks.values().filter_map(|disk| disk.top);
         let mut statuses = BTreeMap::new();
-        for head in tops.chain(self.snapshots.values().flat_map(Snapshot::all_volumes)) {
+        // Saved memory belongs to one disk of its VM, and may be encrypted because of another.
+        let plain_memory = self.snapshots.values().filter_map(|it| it.memory).filter(|id| !id.is_encrypted());
+        for head in tops.chain(self.snapshots.values().flat_map(|it| it.volumes.values().copied())).chain(plain_memory)
+        {
             let chain = self.chain(head).unwrap_or_default();
             let Some(disk) = chain.first().map(|(_, volume)| volume.disk) else { continue };
             for (id, _) in chain.iter().filter(|(id, it)| it.disk == disk && !self.backup_volumes.contains(id)) {

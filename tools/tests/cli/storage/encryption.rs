@@ -124,5 +124,6 @@ fn with_kvm_with_luks_a_guest_migrates_with_its_encrypted_local_disk_and_saves_n
     }
     leader.ok("vm stop web --power-off --wait");
     leader.when_idle("snapshot restore web kept");
-    assert_eq!(settle(&leader), 1);
+    leader.ok("vm start web --wait");
+    assert_eq!(boots(&wait_for_progress(&leader, "web", "web-root")), 1, "the guest resumed without rebooting");
 }
