@@ -5,8 +5,6 @@ use statemachine::state::{PowerOutcome, PowerSavingPhase, WakeReason};
 use statemachine::{HostId, State, reasons};
 use utoipa::ToSchema;
 
-use crate::rows::Message;
-
 /// Omitted fields are unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -28,12 +26,17 @@ pub struct HostPowerSavingView {
 
 impl HostPowerSavingView {
     pub(crate) fn of(state: &State, host: HostId) -> Option<HostPowerSavingView> {
-        Some(HostPowerSavingView { phase: state.power_saving_phase(host)?, message: notice(state, host)?.text })
+        Some(HostPowerSavingView { phase: state.power_saving_phase(host)?, message: explain(state, host)?.text })
     }
 }
 
-/// The notice of a host that power saving controls. In a failed phase it is also an alarm.
-pub fn notice(state: &State, host: HostId) -> Option<Message> {
+pub(crate) struct PhaseExplanation {
+    pub(crate) code: &'static str,
+    pub(crate) why: String,
+    pub(crate) text: String,
+}
+
+pub(crate) fn explain(state: &State, host: HostId) -> Option<PhaseExplanation> {
     let (entry, name) = (state.power_saving_hosts.get(&host)?, &state.hosts.get(&host)?.name);
     let cause = |otherwise: &str| match state.power_orders.get(&host).and_then(|order| order.outcome.as_ref()) {
         Some(PowerOutcome::Failed(why)) => why.clone(),
@@ -66,7 +69,7 @@ pub fn notice(state: &State, host: HostId) -> Option<Message> {
             ("host-power-on-failed", why, text)
         }
     };
-    Some(Message::new(code, [("host", name.clone()), ("why", why)], text))
+    Some(PhaseExplanation { code, why, text })
 }
 
 fn wake_cause(reason: WakeReason) -> &'static str {

@@ -5,8 +5,8 @@ use std::sync::{MutexGuard, PoisonError};
 
 use consensus::node::NodeMetrics;
 use hostd_api::health::ActiveAlarm;
-use hostd_api::power_saving;
 use hostd_api::rows::Message;
+use hostd_api::rows::notice::of_power_saving;
 use hostd_node::{address_report, task_report};
 use statemachine::reasons;
 use statemachine::references::{self, DanglingReference};
@@ -81,7 +81,7 @@ fn check(host: &Host) -> Vec<Message> {
     alarms.extend(others.filter_map(|id| address_report::alarm(member, &fold.state, id)).take(GUESTS_SHOWN));
     alarms.extend(lost_hosts(&fold));
     let failed = fold.state.power_saving_hosts.iter().filter(|(_, entry)| entry.phase.is_failure());
-    alarms.extend(failed.filter_map(|(id, _)| power_saving::notice(&fold.state, *id)).take(GUESTS_SHOWN));
+    alarms.extend(failed.filter_map(|(id, _)| of_power_saving(&fold.state, *id)).take(GUESTS_SHOWN));
     let (voters, is_witness) = (member.raft().voters, fold.state.is_witness(own));
     alarms.extend(protection::alarms(member, &fold.state, &voters));
     alarms.extend(host.checks.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
 use crate::metrics::Metrics;
-use crate::operations::ova::error_in;
 use crate::power::secrets;
 use crate::site_import::arguments::{Invocation, SiteConnection, private_directory};
 use crate::site_import::process;
@@ -104,7 +103,7 @@ impl Refresher {
         // Dropping the future terminates the child process.
         tokio::select! {
             result = process::run_without_output(&program, invocation, self.member.cancel()) => {
-                result.map_err(|stderr| error_in(&stderr))?;
+                result.map_err(|stderr| process::error_in(&stderr))?;
             }
             why = self.reason_to_stop(name, disk) => return Err(why),
         }

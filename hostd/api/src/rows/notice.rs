@@ -9,9 +9,16 @@ use statemachine::{HostId, State, VmId, fencing};
 
 use super::{Message, RowInputs};
 use crate::host::LeavingGuest;
+use crate::power_saving::{self, PhaseExplanation};
 
 /// Maximum number of host notices. More hosts become unreachable only in a network outage.
 const HOSTS_MAX: usize = 64;
+
+/// The notice of a host that power saving controls. In a failed phase it is also an alarm.
+pub fn of_power_saving(state: &State, host: HostId) -> Option<Message> {
+    let PhaseExplanation { code, why, text } = power_saving::explain(state, host)?;
+    Some(Message::new(code, [("host", state.hosts.get(&host)?.name.clone()), ("why", why)], text))
+}
 
 pub(super) fn of_vm(scene: &RowInputs, id: VmId, vm: &Vm, status: VmStatus) -> Option<Message> {
     let state = scene.state();
@@ -97,7 +104,7 @@ pub fn of_hosts(state: &State) -> BTreeMap<HostId, Message> {
     let in_maintenance =
         in_maintenance.into_iter().filter_map(|(id, host)| Some((*id, kept_guests(state, *id, host)?)));
     let powered_off = state.power_saving_hosts.iter();
-    let powered_off = powered_off.filter_map(|(id, _)| Some((*id, crate::power_saving::notice(state, *id)?)));
+    let powered_off = powered_off.filter_map(|(id, _)| Some((*id, of_power_saving(state, *id)?)));
     lost.chain(in_maintenance).chain(powered_off).collect()
 }
 

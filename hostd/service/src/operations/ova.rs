@@ -182,18 +182,7 @@ async fn run(writer: &Writer, mut arguments: Vec<OsString>, file: &Path, shown: 
     };
     site_imports::revoke(host, token).await;
     let renamed = |text: &str| text.replace(&*file.to_string_lossy(), &shown.to_string_lossy());
-    result.map(|warnings| renamed(&warnings)).map_err(|stderr| conflict(renamed(&error_in(&stderr))))
-}
-
-/// The error is a JSON document after the warnings, of which only the advice on MAC addresses belongs to it.
-pub(crate) fn error_in(stderr: &str) -> String {
-    let (warnings, document) = stderr.split_at(stderr.rfind("\n{").unwrap_or(0));
-    let document: serde_json::Value = serde_json::from_str(document).unwrap_or_default();
-    match document["error"].as_str() {
-        Some(error) if warnings.contains(UNIQUE_ADVICE) => format!("{error}; {UNIQUE_ADVICE}"),
-        Some(error) => error.to_owned(),
-        None => stderr.to_owned(),
-    }
+    result.map(|warnings| renamed(&warnings)).map_err(|stderr| conflict(renamed(&process::error_in(&stderr))))
 }
 
 /// The directory may be on a network file system that hangs.

@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
 use tokio_util::sync::CancellationToken;
+use vmtransfer::import::site::UNIQUE_ADVICE;
 
 use super::arguments::Invocation;
 
@@ -132,4 +133,15 @@ async fn read_tail(mut stderr: impl AsyncRead + Unpin) -> String {
     }
     let text = String::from_utf8_lossy(&tail);
     text.trim().trim_start_matches("error: ").to_owned()
+}
+
+/// The error is a JSON document after the warnings, of which only the advice on MAC addresses belongs to it.
+pub(crate) fn error_in(stderr: &str) -> String {
+    let (warnings, document) = stderr.split_at(stderr.rfind("\n{").unwrap_or(0));
+    let document: serde_json::Value = serde_json::from_str(document).unwrap_or_default();
+    match document["error"].as_str() {
+        Some(error) if warnings.contains(UNIQUE_ADVICE) => format!("{error}; {UNIQUE_ADVICE}"),
+        Some(error) => error.to_owned(),
+        None => stderr.to_owned(),
+    }
 }
