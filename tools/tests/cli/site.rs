@@ -79,12 +79,12 @@ impl TestDir {
         self.configured_host(name, address, "")
     }
 
-    /// A site that also serves oVirt's API at its address.
-    pub fn site_with_ovirt(&self, name: &str) -> Host {
-        let address = format!("127.0.0.1:{}", reserve_port());
-        let host = self.configured_host(name, &address, &format!("[ovirt]\nlisten = \"{address}\""));
+    /// A site that also serves oVirt's API, and the address of that API.
+    pub fn site_with_ovirt(&self, name: &str) -> (Host, String) {
+        let [address, ovirt] = [(); 2].map(|()| format!("127.0.0.1:{}", reserve_port()));
+        let host = self.configured_host(name, &address, &format!("[ovirt]\nlisten = \"{ovirt}\""));
         host.init(&[]);
-        host
+        (host, ovirt)
     }
 
     fn configured_host(&self, name: &str, address: &str, settings: &str) -> Host {

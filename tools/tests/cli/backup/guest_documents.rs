@@ -30,14 +30,14 @@ fn readable_paths(dir: &TestDir, values: &[(&str, &str)]) -> Vec<String> {
 }
 
 /// The responses of `paths` to the token in the file `user`. The time limit ends the streams.
-fn read_as(dir: &TestDir, host: &Host, user: &str, paths: &[String]) -> Vec<String> {
+fn read_as(dir: &TestDir, host: &Host, ovirt: &str, user: &str, paths: &[String]) -> Vec<String> {
     let address = host.json("host show n1")["item"]["address"].take();
     let read = |path: &String| {
-        let credentials = match path.starts_with("/ovirt-engine") {
-            true => format!("-u \"{user}:$(cat {user})\""),
-            false => format!("-H \"Authorization: Bearer $(cat {user})\""),
+        let (address, credentials) = match path.starts_with("/ovirt-engine") {
+            true => (ovirt, format!("-u \"{user}:$(cat {user})\"")),
+            false => (address.as_str().unwrap(), format!("-H \"Authorization: Bearer $(cat {user})\"")),
         };
-        let url = format!("https://{}{path}", address.as_str().unwrap());
+        let url = format!("https://{address}{path}");
         dir.sh(&format!("curl -sN -m 3 --noproxy '*' --cacert n1/data/identity/ca.pem {credentials} '{url}' || true"))
     };
     paths.iter().map(read).collect()
@@ -46,7 +46,7 @@ fn read_as(dir: &TestDir, host: &Host, user: &str, paths: &[String]) -> Vec<Stri
 #[test]
 fn no_viewer_and_no_file_has_user_data_or_an_unattend_file() {
     let dir = TestDir::new();
-    let host = dir.site_with_ovirt("n1");
+    let (host, ovirt) = dir.site_with_ovirt("n1");
     for (name, text) in [("user-data", USER_DATA), ("unattend.xml", UNATTEND), ("config.ign", IGNITION)] {
         fs::write(dir.path(name), text).unwrap();
     }
@@ -86,7 +86,7 @@ fn no_viewer_and_no_file_has_user_data_or_an_unattend_file() {
         "/ovirt-engine/api/vms?all_content=true".to_owned(),
     ];
     let paths = [with_documents.to_vec(), routes].concat();
-    for (path, response) in paths.iter().zip(read_as(&dir, &host, "vera", &paths)) {
+    for (path, response) in paths.iter().zip(read_as(&dir, &host, &ovirt, "vera", &paths)) {
         assert!(!response.contains(MARKER) && !response.contains("!sealed:"), "{path}: {response}");
         assert!(response.contains(MASK) || !with_documents.contains(path), "{path}: {response}");
     }
