@@ -39,6 +39,14 @@ pub struct ReservationState {
     pub has_rejected_write: bool,
 }
 
+/// Whether the array has ended the commands that it had accepted from an evicted host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AbortStatus {
+    /// An earlier preempt has removed the key, which an array may do before it aborts the commands.
+    Unknown,
+    Complete,
+}
+
 impl LunPaths {
     fn failed(&self, operation: &str, error: &ScsiError) -> Error {
         Error::Refused(format!("cannot {operation} LUN {}: {error}", self.name))
@@ -75,10 +83,7 @@ impl LunPaths {
         // The entries may be those of sessions that have ended. Reserving again changes nothing, and tests the nexus.
         // Linux's target rejects an unregistered session with a check condition if the host has a registered one.
         let is_rejected = |path: &dyn ScsiPath| {
-            !matches!(
-                reserve_out(path, ServiceAction::Reserve, TYPE, (key, 0), 0),
-                Ok(()) | Err(ScsiError::Transport(_))
-            )
+            reserve_out(path, ServiceAction::Reserve, TYPE, (key, 0), 0).is_err_and(|error| !error.is_path_failure())
         };
         let is_registered = match is_reserved {
             true => entries > 0 && !self.paths.iter().any(|path| is_rejected(path.as_ref())),
@@ -95,8 +100,7 @@ impl LunPaths {
         let results: Vec<_> =
             self.paths.iter().map(|path| reserve_out(path.as_ref(), action, 0, (0, key), APTPL)).collect();
         // A path that has just failed gets the key when it is back.
-        let is_tolerated =
-            |error: &ScsiError| matches!(error, ScsiError::Transport(_)) && results.iter().any(ScsiResult::is_ok);
+        let is_tolerated = |error: &ScsiError| error.is_path_failure() && results.iter().any(ScsiResult::is_ok);
         let mut errors =
             self.paths.iter().zip(&results).filter_map(|(path, result)| Some((path, result.as_ref().err()?)));
         match errors.find(|(_, error)| !is_tolerated(error)) {
@@ -106,13 +110,16 @@ impl LunPaths {
         }
     }
 
-    fn evict(&self, own: u64, kept: &BTreeSet<u64>) -> Result {
+    fn evict(&self, own: u64, kept: &BTreeSet<u64>) -> Result<AbortStatus> {
         let others =
             || Ok::<_, Error>(self.keys()?.into_iter().filter(|key| !kept.contains(key)).collect::<BTreeSet<_>>());
-        for key in others()? {
+        let keys = others()?;
+        let mut aborts = if keys.is_empty() { AbortStatus::Unknown } else { AbortStatus::Complete };
+        for key in keys {
             match self.on_any_path(|path| reserve_out(path, ServiceAction::PreemptAndAbort, TYPE, (own, key), 0)) {
+                Ok(()) => {}
                 // Another host may have preempted the key. The check below decides.
-                Ok(()) | Err(ScsiError::Conflict) => {}
+                Err(ScsiError::Conflict) => aborts = AbortStatus::Unknown,
                 Err(error) => return Err(self.failed(&format!("preempt key {key:#x} on"), &error)),
             }
         }
@@ -120,7 +127,7 @@ impl LunPaths {
             Some(key) => {
                 reject(format!("LUN {} still has key {key:#x}, because this host is not registered", self.name))
             }
-            None if self.is_reserved()? => Ok(()),
+            None if self.is_reserved()? => Ok(aborts),
             None => reject(format!("LUN {} has lost its reservation, so any host can write to it", self.name)),
         }
     }
@@ -199,8 +206,8 @@ impl DomainLuns {
 
     /// Succeeds once only paths with the keys in `kept` can write. Unknown keys are preempted too, because a path of
     /// the evicted host may still have one from an earlier setting or membership.
-    pub fn evict(&self, own: u64, kept: &BTreeSet<u64>) -> Result {
-        self.0.iter().try_for_each(|lun| lun.evict(own, kept))
+    pub fn evict(&self, own: u64, kept: &BTreeSet<u64>) -> Result<AbortStatus> {
+        self.0.iter().try_fold(AbortStatus::Complete, |aborts, lun| Ok(aborts.min(lun.evict(own, kept)?)))
     }
 
     /// Whether a host of any site is registered.

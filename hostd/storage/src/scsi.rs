@@ -18,7 +18,10 @@ use crate::system::BlockDevice;
 
 pub(crate) const GOOD: u8 = 0x00;
 pub(crate) const CHECK_CONDITION: u8 = 0x02;
+const BUSY: u8 = 0x08;
 pub(crate) const RESERVATION_CONFLICT: u8 = 0x18;
+const TASK_SET_FULL: u8 = 0x28;
+pub(crate) const NOT_READY: u8 = 0x02;
 pub(crate) const ILLEGAL_REQUEST: u8 = 0x05;
 pub(crate) const UNIT_ATTENTION: u8 = 0x06;
 

@@ -14,7 +14,7 @@ use statemachine::storage::reservation::{Registration, RegistrationStatus};
 use statemachine::{HostId, Seq, State};
 use storage::ceph::CephDomain;
 use storage::medium::Access;
-use storage::reservation::DomainLuns;
+use storage::reservation::{AbortStatus, DomainLuns};
 use storage::store::Store;
 use storage::{Error, Result};
 
@@ -29,6 +29,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long each evictor waits for the one before it, which may still be aborting the victim's commands.
 const EVICTOR_DELAY: Duration = Duration::from_secs(5);
+/// The time that the aborts of a preempt get if its result is unknown. Linux gives a disk as long for a command.
+const ABORT_WAIT: Duration = Duration::from_secs(30);
 
 /// The metadata owner also watches a domain without reservations, to clear one that is left. On Ceph every host
 /// does, to replace a blocklisted client.
@@ -63,13 +65,27 @@ impl GrantBackoff {
     }
 }
 
+#[derive(Clone, Copy)]
+struct PendingEviction {
+    next_attempt: Instant,
+    /// When the victim's commands have ended, once its key is gone.
+    aborted_at: Option<Instant>,
+}
+
+impl PendingEviction {
+    fn may_report(&mut self, aborts: AbortStatus, now: Instant) -> bool {
+        let wait = if aborts == AbortStatus::Complete { Duration::ZERO } else { ABORT_WAIT };
+        *self.aborted_at.get_or_insert(now + wait) <= now
+    }
+}
+
 struct DomainWatch<'a> {
     storage: &'a Storage,
     id: DomainId,
     checked: Option<(CheckInputs, Instant)>,
     backoff: GrantBackoff,
-    /// When this host next tries to evict each victim of an outage.
-    evictions: BTreeMap<(HostId, Seq), Instant>,
+    /// By victim and outage.
+    evictions: BTreeMap<(HostId, Seq), PendingEviction>,
     ceph: ceph::CephWatch,
 }
 
@@ -236,33 +252,40 @@ impl DomainWatch<'_> {
         let victims = state.losses.iter().filter(|(host, _)| eviction::due(state, **host).contains(&id));
         let due = victims.filter_map(|(host, loss)| {
             let rank = eviction::evictors(state, *host, id).position(|evictor| evictor == own)?;
-            let first = now + EVICTOR_DELAY * rank as u32;
-            Some(((*host, loss.at), self.evictions.get(&(*host, loss.at)).map_or(first, |next| *next)))
+            let first = PendingEviction { next_attempt: now + EVICTOR_DELAY * rank as u32, aborted_at: None };
+            Some(((*host, loss.at), self.evictions.get(&(*host, loss.at)).copied().unwrap_or(first)))
         });
         self.evictions = due.collect();
         if self.evictions.is_empty() {
             return self.set_eviction_error(None);
         }
-        for ((host, lost_at), _) in self.evictions.clone().into_iter().filter(|(_, next)| *next <= now) {
-            let error = self.evict(state, host, lost_at).err().filter(|error| !matches!(error, Error::Interrupted));
+        for ((host, lost_at), mut pending) in
+            self.evictions.clone().into_iter().filter(|(_, it)| it.next_attempt <= now)
+        {
+            let error = self
+                .evict(state, host, lost_at, &mut pending)
+                .err()
+                .filter(|error| !matches!(error, Error::Interrupted));
             let name = state.hosts.get(&host).map(|host| host.name.clone()).unwrap_or_default();
             self.set_eviction_error(error.map(|why| (name, why.to_string())));
-            self.evictions.insert((host, lost_at), Instant::now() + RETRY_DELAY);
+            self.evictions
+                .insert((host, lost_at), PendingEviction { next_attempt: Instant::now() + RETRY_DELAY, ..pending });
         }
     }
 
-    fn evict(&self, state: &State, host: HostId, lost_at: Seq) -> Result {
+    fn evict(&self, state: &State, host: HostId, lost_at: Seq, pending: &mut PendingEviction) -> Result {
         let since = *state.domain_reservations.get(&self.id).ok_or(Error::Interrupted)?;
         let domain = state.domains.get(&self.id).ok_or(Error::Interrupted)?;
         match CephDomain::of(&domain.place, &self.storage.mounts(), Access::Use) {
             Some(ceph) => self.blocklist(state, domain, &ceph, host)?,
-            None => self.preempt(state, host)?,
+            None if pending.may_report(self.preempt(state, host)?, Instant::now()) => {}
+            None => return Err(Error::Interrupted),
         }
         let luns = domain.layout.luns.len() as u32;
         self.report(ReservationReport::Preempted { host, lost_at, since, luns }).map(drop)
     }
 
-    fn preempt(&self, state: &State, host: HostId) -> Result {
+    fn preempt(&self, state: &State, host: HostId) -> Result<AbortStatus> {
         let ((_, luns), key) = (self.connect(state)?, |host: HostId| state.reservation_key(self.id, host));
         let kept: BTreeSet<u64> =
             state.hosts.iter().filter(|(id, _)| **id != host).filter_map(|(id, _)| key(*id)).collect();
@@ -304,4 +327,20 @@ pub(super) fn alarms(storage: &Storage, state: &State, id: DomainId, name: &str)
         Message::new("storage-eviction-failed", [("storage", name.to_owned()), ("host", host), ("why", why)], text)
     });
     failed.into_iter().chain(stuck).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_evictor_that_finds_the_key_gone_waits_for_the_aborts() {
+        let now = Instant::now();
+        let [mut first, mut second] = [PendingEviction { next_attempt: now, aborted_at: None }; 2];
+        assert!(first.may_report(AbortStatus::Complete, now));
+        assert!(first.may_report(AbortStatus::Unknown, now), "a failed report is repeated without a wait");
+        assert!(!second.may_report(AbortStatus::Unknown, now));
+        assert!(!second.may_report(AbortStatus::Unknown, now + ABORT_WAIT / 2));
+        assert!(second.may_report(AbortStatus::Unknown, now + ABORT_WAIT));
+    }
 }

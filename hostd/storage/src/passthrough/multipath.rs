@@ -10,10 +10,10 @@ use super::key_file::{GuestKeys, KeyFile, UnconfirmedRegistration};
 use crate::Result;
 use crate::scsi::reservation::{Reservation, read_reservation};
 use crate::scsi::{
-    CHECK_CONDITION, GOOD, ILLEGAL_REQUEST, RESERVATION_CONFLICT, Response, ScsiPath, Transfer, UNIT_ATTENTION,
+    CHECK_CONDITION, GOOD, ILLEGAL_REQUEST, NOT_READY, RESERVATION_CONFLICT, Response, ScsiPath, Transfer,
+    UNIT_ATTENTION,
 };
 
-const NOT_READY: u8 = 0x02;
 /// The holder's response to a RELEASE with the wrong type.
 const INVALID_RELEASE: (u8, u8, u8) = (ILLEGAL_REQUEST, 0x26, 0x04);
 /// A unit attention fails a command unexecuted, and several can be queued.
@@ -304,6 +304,10 @@ impl Registration {
                 return (self.resolve_unconfirmed(paths)? && is_registered).then_some(());
             }
         }
+        if self.keys.former.len() == MAX_FORMER_KEYS {
+            // The path may have an even older key.
+            send_out(path, ReserveOut { action: Action::RegisterAndIgnore, ..ReserveOut::register(0, 0, aptpl) })?;
+        }
         for old in &self.keys.former {
             send_out(path, ReserveOut::register(*old, 0, aptpl))?;
         }
@@ -314,8 +318,9 @@ impl Registration {
     fn resolve_unconfirmed(&mut self, paths: &[impl ScsiPath]) -> Option<bool> {
         let UnconfirmedRegistration { path: name, key, generation } = self.keys.unconfirmed.clone()?;
         let status = read_key(paths, key)?;
-        // After a preempt and the registration, the generation has risen twice and this path alone has the key.
-        let is_suspect = status.copies == 1 && status.generation.wrapping_sub(generation) > 1;
+        // After a preempt and the registration, this path alone has the key. The generation may have risen only once,
+        // because LIO counts a PREEMPT AND ABORT after its aborts.
+        let is_suspect = status.copies == 1 && status.generation != generation;
         if is_suspect {
             let path = paths.iter().find(|path| path.name() == name)?;
             let undo = send_out(path, ReserveOut::register(key, 0, is_aptpl_active(paths)?))?;

@@ -354,3 +354,33 @@ fn the_guest_sees_the_identity_of_the_lun_without_its_unusable_features() {
     assert_eq!(record(&[0x12, 1, 0x83, 0, 8, 0, 0, 0, 0, 0]).0.data, [0xff; 8]);
     assert_eq!(record(&[0x5e, 2, 0, 0, 0, 0, 0, 0, 4, 0]).0.data, [0xff, 0xff, 0xe7, 0xff]);
 }
+
+#[test]
+fn a_preempt_that_the_generation_does_not_count_yet_is_not_undone() {
+    let array = FakeLun::default();
+    let mut guest = Guest::registered(&array, &["a1"], KEY);
+    let state = array.state.clone();
+    array.before_command.replace(Some(Box::new(move |_: &str, cdb: &[u8]| {
+        if cdb[..2] == [PERSISTENT_RESERVE_OUT, RegisterAndIgnore as u8] {
+            state.borrow_mut().keys.remove("a1");
+        }
+    })));
+    guest.paths.push(array.path("a2"));
+    guest.sync();
+    guest.sync();
+    assert_eq!(paths_with(&array, KEY), [""; 0]);
+}
+
+#[test]
+fn a_path_of_a_fenced_guest_loses_a_key_from_many_changes_ago() {
+    let array = FakeLun::default();
+    let mut guest = Guest::registered(&array, &["a1", "a2"], KEY);
+    set_down(&array, &["a2"]);
+    for key in 0x10..0x18 {
+        assert_eq!(guest.send(RegisterAndIgnore, 0, key).status, GOOD);
+    }
+    assert_eq!(Guest::registered(&array, &["b1"], OTHER_KEY).send(Preempt, OTHER_KEY, 0x17).status, GOOD);
+    set_down(&array, &[]);
+    guest.sync();
+    assert_eq!(paths_with(&array, KEY), [""; 0]);
+}

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use super::{DomainLuns, LunPaths};
+use super::{AbortStatus, DomainLuns, LunPaths};
 use crate::scsi::ScsiPath;
 use crate::scsi::fake::FakeLun;
 use crate::system::fake::FakeHost;
@@ -34,7 +34,8 @@ fn an_eviction_stops_every_path_of_the_host_on_every_lun() {
     // A path that was down when its host registered still has an earlier key.
     host(&luns, &["b3"]).register(B + 1).unwrap();
     luns[0].state.borrow_mut().down.insert("a1".to_owned());
-    a.evict(A, &[A].into()).unwrap();
+    assert_eq!(a.evict(A, &[A].into()).unwrap(), AbortStatus::Complete);
+    assert_eq!(a.evict(A, &[A].into()).unwrap(), AbortStatus::Unknown);
     assert_eq!(luns.map(writers), [["a1", "a2"]; 2]);
     let state = b.inspect(B).unwrap();
     assert_eq!((state.is_registered, state.is_reserved), (false, true));
@@ -121,4 +122,13 @@ fn an_unregistered_host_clears_the_keys_of_hosts_and_no_others() {
     new.clear().unwrap();
     assert!(ours.may_write("c1") && ours.state.borrow().keys.is_empty());
     assert_eq!(Vec::from_iter(foreign.state.borrow().keys.values().copied()), [7]);
+}
+
+#[test]
+fn an_unavailable_port_leaves_the_host_registered() {
+    let lun = FakeLun::default();
+    let (a, _) = reserved_by_two(&[&lun]);
+    lun.state.borrow_mut().unavailable.insert("a1".to_owned());
+    assert!(a.inspect(A).unwrap().is_registered);
+    assert!(a.register_and_verify(A).unwrap());
 }

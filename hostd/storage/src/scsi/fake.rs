@@ -7,7 +7,8 @@ use std::rc::Rc;
 
 use super::reservation::{APTPL, PERSISTENT_RESERVE_IN, PERSISTENT_RESERVE_OUT};
 use super::{
-    CHECK_CONDITION, GOOD, ILLEGAL_REQUEST, RESERVATION_CONFLICT, Response, ScsiPath, Transfer, UNIT_ATTENTION,
+    CHECK_CONDITION, GOOD, ILLEGAL_REQUEST, NOT_READY, RESERVATION_CONFLICT, Response, ScsiPath, Transfer,
+    UNIT_ATTENTION,
 };
 
 type Hook = Box<dyn FnMut(&str, &[u8])>;
@@ -21,6 +22,8 @@ pub(crate) struct LunState {
     pub(crate) lacks_aptpl: bool,
     /// The nexuses whose commands fail in the transport.
     pub(crate) down: BTreeSet<String>,
+    /// The nexuses whose target port is in the ALUA state *unavailable*.
+    pub(crate) unavailable: BTreeSet<String>,
     /// The nexus that goes down after it has executed a REGISTER AND IGNORE EXISTING KEY, and before the response.
     pub(crate) loses_response: Option<String>,
     /// The sense key and ASC that replace the conflict of a nexus that is not registered, as in LIO.
@@ -139,6 +142,9 @@ impl ScsiPath for FakePath {
         let mut state = self.lun.state.borrow_mut();
         if state.down.contains(&self.nexus) {
             return Err(io::Error::other("the path is down"));
+        }
+        if state.unavailable.contains(&self.nexus) {
+            return Ok(check_condition(NOT_READY, 0x04, 0x0c));
         }
         if state.attentions.remove(&self.nexus) {
             return Ok(check_condition(UNIT_ATTENTION, 0x2a, 0x05));

@@ -2,7 +2,9 @@
 
 use std::io;
 
-use super::{GOOD, ILLEGAL_REQUEST, RESERVATION_CONFLICT, ScsiPath, Transfer, UNIT_ATTENTION};
+use super::{
+    BUSY, GOOD, ILLEGAL_REQUEST, NOT_READY, RESERVATION_CONFLICT, ScsiPath, TASK_SET_FULL, Transfer, UNIT_ATTENTION,
+};
 
 pub(crate) const PERSISTENT_RESERVE_IN: u8 = 0x5e;
 pub(crate) const PERSISTENT_RESERVE_OUT: u8 = 0x5f;
@@ -40,6 +42,12 @@ pub(crate) enum ScsiError {
 }
 
 impl ScsiError {
+    /// Whether the path cannot take commands now, as an ALUA port during a controller takeover.
+    pub(crate) fn is_path_failure(&self) -> bool {
+        use ScsiError::{Sense, Status, Transport};
+        matches!(self, Transport(_) | Sense(NOT_READY, 0x04, _) | Status(BUSY | TASK_SET_FULL))
+    }
+
     /// Whether a retry cannot succeed.
     pub(crate) fn is_unsupported(&self) -> bool {
         match self {
