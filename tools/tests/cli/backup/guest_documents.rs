@@ -107,7 +107,7 @@ fn no_viewer_and_no_file_has_user_data_or_an_unattend_file() {
     host.when_idle("snapshot restore web early");
     host.when_idle(&format!("backup restore web --backup {backup} --as restored --storage one"));
     host.when_idle("vm export heir heir.ova");
-    host.when_idle("import heir.ova --name imported --storage one");
+    host.when_idle("import heir.ova --upload --name imported --storage one");
     for vm in ["web", "copy", "heir", "restored", "imported"] {
         assert_eq!(documents(&host, "", vm), both, "{vm}");
     }
