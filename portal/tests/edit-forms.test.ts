@@ -293,3 +293,24 @@ test("the registers of a crashed guest are collapsed", async () => {
   await admin.inspectPage("last exit");
   await page.unrouteAll();
 });
+
+test("the disk of a new VM and an added disk can be encrypted", async () => {
+  const { page } = admin;
+  const encrypt = async () => {
+    const request = page.waitForRequest((it) => it.url().endsWith("/v1/disks") && it.postData()?.includes('"encrypted":true') === true);
+    await page.getByRole("checkbox", { name: "Encrypt", exact: true }).check();
+    await request;
+  };
+  admin.cli("vm create plain --kernel /srv/kernel");
+  await admin.open("/vms/plain");
+  await admin.click("Edit");
+  await admin.click("Go to disks, CDs and NICs");
+  await admin.click("Add disk");
+  await encrypt();
+  await admin.inspect("add an encrypted disk");
+  await admin.discard();
+  await admin.open("/new-vm");
+  await nameField(page).fill("secret");
+  await encrypt();
+  await admin.inspectPage("new VM with an encrypted disk");
+});

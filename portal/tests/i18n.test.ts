@@ -57,5 +57,5 @@ test("a rule takes every text of four or more words from the reason tables", () 
   // Only the last alternative captures. The others skip unit tests, comments, characters, panic messages and lint reasons.
   const literal = /#\[cfg\(test\)\][^]*|\/\/.*|'(?:\\.|[^'\\])'|(?:expect\(|reason = )"[^"]*"|"((?:[^"\\]|\\[^])*)"/g;
   const phrases = findInRust("../statemachine/src/decide", literal).filter((text) => text.split(" ").length >= 4);
-  assert.deepEqual(phrases.sort(), PHRASES_WITHOUT_CODE);
+  assert.deepEqual([...new Set(phrases)].sort(), PHRASES_WITHOUT_CODE);
 });

@@ -22,6 +22,7 @@ const EMPTY = {
   sizeGib: DEFAULT_DISK_GIB,
   storage: "",
   allocation: "thin",
+  encrypted: false,
   medium: "",
   path: "",
   bus: "virtio",
@@ -32,14 +33,14 @@ const FIELDS = { size: "sizeGib", "storage quota": "sizeGib", Domain: "storage",
 type Draft = typeof EMPTY;
 
 function planOf(draft: Draft, vm: VmDetails, id: string): Plan | null {
-  const { source, storage, allocation, bus } = draft;
+  const { source, storage, allocation, encrypted, bus } = draft;
   const request = (path: string, options: object) => ({
     method: "PATCH" as const,
     path: `/v1/vms/${vm.id}`,
     body: { plug: { disks: [{ id, path, bus, ...options }] } },
   });
   if (source === "new") {
-    const body = { bytes: diskBytes("sizeGib", draft.sizeGib), allocation, ...(storage && { storage }) };
+    const body = { bytes: diskBytes("sizeGib", draft.sizeGib), allocation, ...(storage && { storage }), ...(encrypted && { encrypted }) };
     return { vmName: vm.name, disk: { device: id, body }, request: (path) => request(path, {}) };
   }
   const path = pathOf(draft);
@@ -79,6 +80,7 @@ export function AddDiskDialog({ vm, close }: { vm: VmDetails; close: () => void 
           <Text form={form} name="sizeGib" label={catalog.storage.size} type="number" unit="GiB" autoFocus />
           <StorageField form={form} none={catalog.actions.clusterChooses} />
           <Select form={form} name="allocation" label={texts.allocation} of={Object.entries(texts.allocations)} />
+          <Check form={form} name="encrypted" label={catalog.storage.encrypt} />
         </>
       ) : (
         <ExistingDisk form={form} vm={vm} />

@@ -24,6 +24,7 @@ export interface NewVmDraft extends SizeDraft, FirmwareDraft, MediumDraft, Cloud
   /** Only for Windows. */
   drivers: MediumDraft;
   storage: string;
+  encrypted: boolean;
   /** Empty for the size of the image. */
   sizeGib: string;
   bus: string;
@@ -48,6 +49,7 @@ export const EMPTY: NewVmDraft = {
   url: "",
   drivers: { medium: "", path: "" },
   storage: "",
+  encrypted: false,
   sizeGib: DEFAULT_DISK_GIB,
   bus: "virtio",
   memoryGib: "2",
@@ -139,7 +141,7 @@ export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context
   });
   return {
     vmName: name,
-    disk: source === "disk" ? null : { device: "root", body: { ...storage, ...size, ...original } },
+    disk: source === "disk" ? null : { device: "root", body: { ...storage, ...size, ...original, ...(draft.encrypted && { encrypted: true }) } },
     request: (newDisk) => ({
       method: "POST",
       path: "/v1/vms",

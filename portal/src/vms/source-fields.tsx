@@ -138,6 +138,7 @@ function NewDiskFields({ form, upload }: Props) {
         <BusField form={form} />
       </div>
       <StorageField form={form} none={catalog.actions.clusterChooses} />
+      <Check form={form} name="encrypted" label={catalog.storage.encrypt} />
     </>
   );
 }
