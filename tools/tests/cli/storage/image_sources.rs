@@ -56,4 +56,9 @@ fn an_image_follows_its_url_and_survives_a_failed_refresh() {
     assert_is("base", "third");
     assert_eq!(host.names("disk"), ["base", "base-v2", "new-root", "old-root"]);
     until("the alarm ends", || !status().contains("cannot refresh"));
+
+    dir.sh("echo '{\"error\":\"maintenance\"}' >two/cloud.raw");
+    host.ok(&format!("image-source set base --url {url}/cloud.raw"));
+    host.rejects("image-source refresh base", "no whole sectors");
+    assert_is("base", "third");
 }

@@ -6,7 +6,7 @@ use hostd_api::inventory::{ChosenId, WithId};
 use hostd_api::storage::{DiskCreate, ImageFetchOrder};
 use hostd_api::write::WriteResponse;
 use reqwest::Url;
-use statemachine::storage::{Image, ImageRefreshOutcome};
+use statemachine::storage::{Image, ImageFormat, ImageRefreshOutcome};
 
 use super::upload::ImageFile;
 use super::{Context, fetch};
@@ -31,6 +31,13 @@ async fn refresh(context: &Context, order: &ImageFetchOrder) -> Result<ImageRefr
         return Ok(ImageRefreshOutcome::Unchanged);
     }
     let file = ImageFile::open(context, Path::new(order.url.expose()), None, published.as_ref()).await?;
+    // Any response passes for a raw image, and would displace a good version.
+    if published.is_none() && file.format == ImageFormat::Raw && !file.has_whole_sectors() {
+        return Err(Failure::Local(format!(
+            "the download has {} bytes, which are no whole sectors, so it is truncated or not an image; check the URL",
+            file.bytes()
+        )));
+    }
     let checksum = checksum.map_or_else(|| file.sha256().map(|hex| format!("sha256:{hex}")), Ok)?;
     if order.known_checksum.as_ref() == Some(&checksum) {
         return Ok(ImageRefreshOutcome::Unchanged);

@@ -39,6 +39,10 @@ fn has_suffix(name: &Path, suffixes: &[&str]) -> bool {
 }
 
 impl ImageFile {
+    pub fn has_whole_sectors(&self) -> bool {
+        self.bytes().is_multiple_of(SECTOR_BYTES)
+    }
+
     /// With a `format`, the bytes are sent as they are.
     pub(super) fn identify_file(self, context: &Context, format: Option<ImageFormat>) -> Result<ImageFile, Failure> {
         if let Some(format) = format {
@@ -47,7 +51,7 @@ impl ImageFile {
         let (name, found) = (self.original_name(), self.detect()?);
         let is_named_iso = has_suffix(&name, &[".iso"]);
         let is_download = !is_named_iso && backup_file::is_download(&name, self.bytes());
-        if is_download || has_suffix(&name, RAW_SUFFIXES) && self.bytes().is_multiple_of(SECTOR_BYTES) {
+        if is_download || has_suffix(&name, RAW_SUFFIXES) && self.has_whole_sectors() {
             if found != Ok(RAW) {
                 output::warn(&format!(
                     "{} has the signature of another format, but its {} specifies a raw disk, so it is uploaded \
@@ -96,7 +100,7 @@ impl ImageFile {
             Ok(RAW | Container::Image(ImageFormat::Iso)) => {
                 if let Some(format) = declared.format {
                     // Some products declare raw disks as VMDK, but a fixed VHD without its footer is truncated.
-                    if format != "vmdk" || !self.bytes().is_multiple_of(SECTOR_BYTES) {
+                    if format != "vmdk" || !self.has_whole_sectors() {
                         let why = format!("its disk {name:?} lacks the declared format {format}; copy it again");
                         return Err(failed(&self.path, why));
                     }
