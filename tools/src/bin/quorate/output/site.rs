@@ -157,9 +157,10 @@ impl Tabular for List<ClusterView> {
 /// The policy, and the reserve if idle hosts are powered off.
 fn scheduling_policy(cluster: &ClusterView) -> String {
     let (policy, settings) = (cluster.scheduling.policy, cluster.power_saving);
-    match policy == PolicyName::PowerSaving && settings.power_off_idle_hosts {
-        true => format!("{}+power-off (reserve {})", name(&policy), settings.hosts_in_reserve),
-        false => name(&policy),
+    match (settings.power_off_idle_hosts, policy == PolicyName::PowerSaving) {
+        (true, true) => format!("{}+power-off (reserve {})", name(&policy), settings.hosts_in_reserve),
+        (true, false) => format!("{} (power-off resumes under power-saving)", name(&policy)),
+        (false, _) => name(&policy),
     }
 }
 
