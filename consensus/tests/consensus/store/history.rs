@@ -1,6 +1,7 @@
 //! Past states at any seq, while the log is trimmed and hosts restart and join.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use consensus::platform::Blocking;
@@ -17,17 +18,26 @@ fn history(world: &World, store: &Store) -> History {
 }
 
 /// Checks that every available past state is exact, and that earlier seqs fail with the first available seq.
-async fn check_all_states(world: &World, store: &Store, states: &BTreeMap<Seq, Fold>) -> Seq {
-    let history = history(world, store);
-    let first = store.snapshots.first_state();
-    for (seq, state) in states {
-        match history.at(*seq).await {
-            Ok(found) => assert!(*found == *state && *seq >= first, "the state of seq {seq}"),
-            Err(HistoryError::TooOld { first: named }) => assert!(named == first && *seq < first, "{seq} of {first}"),
-            Err(other) => panic!("the state of seq {seq}: {other}"),
+/// Boxed, because an unoptimized caller would have several copies of each call's future on its stack.
+fn check_all_states<'a>(
+    world: &'a World,
+    store: &'a Store,
+    states: &'a BTreeMap<Seq, Arc<Fold>>,
+) -> Pin<Box<impl Future<Output = Seq> + 'a>> {
+    Box::pin(async move {
+        let history = history(world, store);
+        let first = store.snapshots.first_state();
+        for (seq, state) in states {
+            match history.at(*seq).await {
+                Ok(found) => assert!(found == *state && *seq >= first, "the state of seq {seq}"),
+                Err(HistoryError::TooOld { first: named }) => {
+                    assert!(named == first && *seq < first, "{seq} of {first}")
+                }
+                Err(other) => panic!("the state of seq {seq}: {other}"),
+            }
         }
-    }
-    first
+        first
+    })
 }
 
 #[tokio::test]
@@ -52,7 +62,7 @@ async fn any_state_since_the_oldest_event_is_available() {
         for entry in entries {
             apply(&mut store, vec![entry]).await.expect("applied");
             let fold: Arc<Fold> = store.fold.borrow().clone();
-            states.insert(fold.head.seq, (*fold).clone());
+            states.insert(fold.head.seq, fold);
         }
         build_snapshot(&mut store).await.expect("built");
     }
@@ -67,7 +77,7 @@ async fn any_state_since_the_oldest_event_is_available() {
     // Two states can be read together, and a future seq is rejected.
     let history = history(&world, &store);
     let (before, after) = history.both(first, head).await.expect("available");
-    assert!(*before == states[&first] && *after == states[&head]);
+    assert!(before == states[&first] && after == states[&head]);
     assert!(matches!(history.at(head.next()).await, Err(HistoryError::Ahead { .. })));
     drop((before, after));
 
