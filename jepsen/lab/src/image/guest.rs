@@ -62,7 +62,7 @@ pub fn scsi_tools(dir: &LabDir, packages: &Packages, files: &Path) -> Result<Pat
     let mut archive = Archive::default();
     let modules = packages.guest_kernel.modules.closure(&["virtio_scsi", "sd_mod"])?;
     tree::add_module_list(&mut archive, "scsi-order", &modules, &[]);
-    for program in ["sg_persist", "iscsi-test-cu"] {
+    for program in ["sg_persist", "sg_turs", "iscsi-test-cu"] {
         archive.file(&format!("bin/{program}"), 0o755, &tree::read(&files.join("usr/bin").join(program))?);
     }
     let directories = ["lib", "usr/lib"].map(|parent| files.join(parent).join("x86_64-linux-gnu"));

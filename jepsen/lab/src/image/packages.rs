@@ -208,7 +208,8 @@ pub fn ceph_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Pat
             let is_library = name.starts_with("lib") && name != "libc6" && !name.starts_with("libpython");
             is_library || name.starts_with("ceph") || name.starts_with("python3-") && name != "python3-minimal"
         };
-        let packages = selected_dependencies(&["ceph-mon", "ceph-osd", "ceph-mds", "ceph-common"], is_needed)?;
+        let packages =
+            selected_dependencies(&["ceph-mon", "ceph-mgr", "ceph-osd", "ceph-mds", "ceph-common"], is_needed)?;
         unpack(dir, &packages, &root, on_progress)?;
     }
     Ok(root)

@@ -1,9 +1,11 @@
 //! The order of the steps in `jepsen/lab/domains/guest-reservations`, and the hosts of each.
 
+use std::process::Command;
+
 use anyhow::Result;
 use futures::future::try_join_all;
 
-use super::{CLIENT_HOST, SERVER, script};
+use super::{CLIENT_HOST, SCRIPTS, SERVER, script};
 use crate::image;
 use crate::scenario::stage::Stage;
 use crate::state::HostId;
@@ -14,7 +16,11 @@ const BOTH: &[HostId] = &[SURVIVOR, VICTIM];
 
 pub async fn run(stage: &Stage) -> Result<()> {
     let tools = image::guest_scsi_tools(&stage.dir, &mut |text| stage.log_step(text))?;
-    try_join_all(BOTH.iter().map(|host| stage.push(*host, &tools, "/root/domains/scsi-tools.gz"))).await?;
+    let fence_agent = stage.dir.root().join("fence-scsi.gz");
+    image::run(Command::new(format!("{SCRIPTS}/pack-fence-scsi")).arg(&fence_agent))?;
+    for (file, to) in [(&tools, "/root/domains/scsi-tools.gz"), (&fence_agent, "/root/domains/fence-scsi.gz")] {
+        try_join_all(BOTH.iter().map(|host| stage.push(*host, file, to))).await?;
+    }
     let steps: [(&[HostId], &str); 12] = [
         (&[SERVER], "serve"),
         (BOTH, "log-in"),
