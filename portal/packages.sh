@@ -3,9 +3,9 @@
 # Why the portal cannot be made here; nothing when it can.
 obstacle() {
     local version
-    command -v npm >/dev/null || { echo "npm is missing: apt install npm"; return; }
+    command -v npm >/dev/null || { echo "npm is missing: install Node.js 26 or newer (https://nodejs.org)"; return; }
     version=$(node --version)
-    [ "$(printf '%s\n' v18.18 "$version" | sort -V | head -n 1)" = v18.18 ] || echo "Node.js is $version: 18.18 or newer is needed"
+    [ "$(printf '%s\n' v26 "$version" | sort -V | head -n 1)" = v26 ] || echo "Node.js is $version: 26 or newer is needed"
 }
 
 packages() {

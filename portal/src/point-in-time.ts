@@ -6,7 +6,7 @@ const IN_PATH = /^\/at\/([^/]+)/;
 const named = typeof location === "undefined" ? null : IN_PATH.exec(location.pathname);
 
 /** `null` means the live view. */
-export const pointInTime: string | null = named ? decodeURIComponent(named[1] ?? "") : null;
+export const pointInTime = named ? decodeURIComponent(named[1] ?? "") : null;
 
 /** The path prefix of all pages in this view. */
 export const base = named?.[0] ?? "";

@@ -54,7 +54,7 @@ async function signIn(host: Host, purpose: "admin" | "viewer", secret = tokenOf(
   return cookies;
 }
 
-const consoleOf = (name: string, host: Host = site.first) => `${host.url}/console/${encodeURIComponent(name)}`;
+const consoleOf = (name: string, host = site.first) => `${host.url}/console/${encodeURIComponent(name)}`;
 
 const showVm = (name: string) => (JSON.parse(site.first.quorate("vm", "show", name, "-o", "json")) as { item: VmView }).item;
 

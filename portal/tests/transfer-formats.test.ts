@@ -145,8 +145,7 @@ test("a flat VMDK and chunks are assembled only if they are complete", async () 
   assert.match(await planned({ "a.000000000": "12", "a.000000002": "3" }, chunked), /^a.000000001 is not among the files/);
 });
 
-/** Node.js 18 has no global `File`. */
-const fileOf = (name: string, data: Buffer | string) => Object.assign(blobOf(data), { name }) as File;
+const fileOf = (name: string, data: Buffer | string) => new File([blobOf(data)], name);
 function sourceOf(files: Record<string, Buffer | string>): Promise<Source> {
   const selected = Object.entries(files).map(([name, data]) => fileOf(name, data));
   return openSource(selected, new AbortController().signal);

@@ -30,7 +30,6 @@ export function useRepositorySettings() {
 }
 
 /** Reads `path` only once, because each read of a repository starts a worker process on the host. */
-// eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- the caller knows the route's response.
 export function useReadOnce<T>(path: string | null): { value?: T; error?: Error } {
   const [result, setResult] = useState<{ path?: string; value?: T; error?: Error }>({});
   useEffect(() => {

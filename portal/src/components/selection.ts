@@ -8,7 +8,7 @@ const NONE: ReadonlySet<string> = new Set();
 export function useSelection(listed: readonly string[]) {
   const [stored, setStored] = useState(NONE);
   const remaining = new Set(listed.filter((key) => stored.has(key)));
-  const selected: ReadonlySet<string> = remaining.size === stored.size ? stored : remaining;
+  const selected = remaining.size === stored.size ? stored : remaining;
   if (selected !== stored) setStored(selected);
   const select = useCallback((keys: readonly string[], isSelected: boolean) => {
     setStored((before) => new Set(isSelected ? [...before, ...keys] : [...before].filter((key) => !keys.includes(key))));

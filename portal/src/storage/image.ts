@@ -1,7 +1,7 @@
 // Inspects an image file before upload.
 
-import { sha256 } from "@noble/hashes/sha2";
-import { bytesToHex } from "@noble/hashes/utils";
+import { sha256 } from "@noble/hashes/sha2.js";
+import { bytesToHex } from "@noble/hashes/utils.js";
 
 const CHUNK_BYTES = 4 << 20;
 /** Format signatures and their offsets. Hosts never probe the format, so the form suggests one. */

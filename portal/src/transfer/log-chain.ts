@@ -1,7 +1,7 @@
 // Verifies an exported log, as `quorate events verify` does. The formats are in `statemachine/src/{codec,batch}.rs`.
 
-import { blake3 } from "@noble/hashes/blake3";
-import { bytesToHex } from "@noble/hashes/utils";
+import { blake3 } from "@noble/hashes/blake3.js";
+import { bytesToHex } from "@noble/hashes/utils.js";
 import { HEADER_BYTES, LENGTH_OFFSET, varintAt } from "../event-export.ts";
 import { bytesOf, hasMagic, viewOf } from "./bytes.ts";
 import { crc32c } from "./crc32c.ts";

@@ -1,8 +1,8 @@
 // The manifest of an OVF package: its checksums, and their verification.
 
-import { sha1 } from "@noble/hashes/legacy";
-import { sha256, sha512 } from "@noble/hashes/sha2";
-import { bytesToHex } from "@noble/hashes/utils";
+import { sha1 } from "@noble/hashes/legacy.js";
+import { sha256, sha512 } from "@noble/hashes/sha2.js";
+import { bytesToHex } from "@noble/hashes/utils.js";
 import { bytesOf, hasMagic } from "./bytes.ts";
 import { TransferError } from "./errors.ts";
 

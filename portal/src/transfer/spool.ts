@@ -1,7 +1,7 @@
 // Collects a large file in the browser's blob store, which can page to disk, unlike buffers.
 
-import { sha256 } from "@noble/hashes/sha2";
-import { bytesToHex } from "@noble/hashes/utils";
+import { sha256 } from "@noble/hashes/sha2.js";
+import { bytesToHex } from "@noble/hashes/utils.js";
 import type { Bytes } from "./bytes.ts";
 import { TransferError } from "./errors.ts";
 

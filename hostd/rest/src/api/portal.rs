@@ -20,7 +20,7 @@ const ASSETS: &str = "assets/";
 const BROTLI: &str = ".br";
 
 const MISSING: &str = "This hostd was built without its web portal.\n\n\
-    Build it with `make build` or `make package`, which need Node.js 18 or newer, or install the package.\n\
+    Build it with `make build` or `make package`, which need Node.js 26 or newer, or install the package.\n\
     `quorate` and the API, described by /v1/openapi.json, do all that the portal does.\n";
 
 const SECURITY: [(HeaderName, &str); 5] = [
