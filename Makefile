@@ -1,4 +1,4 @@
-# Two commands do everything on a fresh Debian machine with Rust:
+# Two commands do everything on a fresh Debian machine with Rust and Node.js:
 #
 #   make demo   three emulated hosts form a cluster, run a Linux guest, lose their leader
 #   make test   the tests, with two lab scenarios

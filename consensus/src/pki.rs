@@ -371,6 +371,7 @@ mod tests {
     }
 
     /// Whether a browser that trusts `ca` accepts a certificate for `made_for` at the name `requested`.
+    #[expect(deprecated, reason = "ring is our only cryptography backend")]
     fn is_trusted(ca: &ClusterCa, made_for: &str, requested: &str) -> bool {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new([made_for.to_owned()]).unwrap();

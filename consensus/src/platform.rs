@@ -116,7 +116,7 @@ pub struct RealEntropy;
 
 impl Entropy for RealEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        rand::Rng::fill(&mut rand::rng(), bytes);
+        rand::RngExt::fill(&mut rand::rng(), bytes);
     }
 }
 

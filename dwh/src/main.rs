@@ -340,7 +340,7 @@ async fn run(args: Args) -> anyhow::Result<bool> {
         }
         Command::Query { sql } => {
             let mut table = comfy_table::Table::new();
-            table.load_preset(comfy_table::presets::NOTHING).add_rows(database.query(&sql).await?);
+            table.load_style(comfy_table::presets::NOTHING).add_rows(database.query(&sql).await?);
             print_line(table)?;
             Ok(true)
         }
@@ -360,7 +360,7 @@ async fn run(args: Args) -> anyhow::Result<bool> {
                 ReportFormat::Table => {
                     let mut table = comfy_table::Table::new();
                     let titles = report.columns.iter().map(|title| title.replace('_', " ").to_uppercase());
-                    table.load_preset(comfy_table::presets::NOTHING).set_header(titles).add_rows(table_rows(&report));
+                    table.load_style(comfy_table::presets::NOTHING).set_header(titles).add_rows(table_rows(&report));
                     print_line(table)?;
                     if let Some(note) = missing_rows_note(&report) {
                         eprintln!("{note}");

@@ -44,7 +44,7 @@ know_backports() {
 }
 
 if ! command -v cargo >/dev/null; then
-    log "cargo is missing; install Rust 1.95 or newer first (https://rustup.rs)" >&2
+    log "cargo is missing; install Rust 1.100 or newer first (https://rustup.rs)" >&2
     exit 1
 fi
 
@@ -54,8 +54,6 @@ for group in $groups; do
 done
 mapfile -t wanted < <(sed 's/#.*//; /^[[:space:]]*$/d' packages.txt |
     awk -F '[][]' -v groups="$groups" '/^\[/ { selected = index(groups, " " $2 " "); next } selected')
-# The web portal is built and tested with Node.js, which many have from elsewhere than Debian, and npm with it.
-[[ $groups != *" build "* ]] || command -v npm >/dev/null || wanted+=(npm)
 # What is missing, and what is there but too old for the lab.
 missing=()
 older=()

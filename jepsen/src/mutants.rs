@@ -36,7 +36,7 @@ pub fn named(name: &str) -> Result<Mutant, String> {
 /// Runs seeds against each mutant until it is caught. Returns false if any mutant survives.
 pub fn run(args: &MutantsArgs) -> anyhow::Result<bool> {
     let mut table = Table::new();
-    table.load_preset(ASCII_MARKDOWN).set_header(["mutant", "caught by", "invariant", "seeds", "seconds"]);
+    table.load_style(ASCII_MARKDOWN).set_header(["mutant", "caught by", "invariant", "seeds", "seconds"]);
     let all: Vec<Mutant> = args.only.map_or_else(|| all_mutants().collect(), |only| vec![only]);
     let mut lives = 0;
     for mutant in all {

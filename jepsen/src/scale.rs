@@ -22,7 +22,7 @@ pub struct ScaleArgs {
 
 pub fn run(args: &ScaleArgs) -> anyhow::Result<()> {
     let mut table = Table::new();
-    table.load_preset(ASCII_MARKDOWN);
+    table.load_style(ASCII_MARKDOWN);
     table.set_header(["hosts", "commands/s", "commits/s", "leader: messages/s", "KiB/s", "CPU ms/s"]);
     for size in &args.hosts {
         eprintln!("forming a site of {size} hosts");

@@ -31,10 +31,8 @@ impl Digest {
         hasher.update(encoded);
         let bytes = hasher.finalize();
         let mut limbs = [0; 4];
-        for (limb, chunk) in limbs.iter_mut().zip(bytes.as_bytes().chunks_exact(8)) {
-            let mut word = [0; 8];
-            word.copy_from_slice(chunk);
-            *limb = u64::from_le_bytes(word);
+        for (limb, chunk) in limbs.iter_mut().zip(bytes.as_bytes().as_chunks().0) {
+            *limb = u64::from_le_bytes(*chunk);
         }
         Digest(limbs)
     }

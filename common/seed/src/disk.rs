@@ -60,14 +60,14 @@ pub fn image(label: [u8; 11], documents: &[Document]) -> io::Result<Vec<u8>> {
     files.unmount()?;
     let mut image = disk.into_inner();
     if label == CONFIG_DRIVE {
-        image.chunks_exact_mut(512).for_each(repair_dot_entries);
+        image.as_chunks_mut().0.iter_mut().for_each(repair_dot_entries);
     }
     Ok(image)
 }
 
 /// fatfs writes a long name before `.` and `..`, which must be the first two entries of a directory. No JSON file looks
 /// like a directory, because the attribute is a control character.
-fn repair_dot_entries(sector: &mut [u8]) {
+fn repair_dot_entries(sector: &mut [u8; 512]) {
     const ENTRY: usize = 32;
     const DELETED: u8 = 0xe5;
     if sector[ENTRY..].starts_with(b".          \x10") && sector[3 * ENTRY..].starts_with(b"..         \x10") {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
-use redb::{Database, Durability, ReadableDatabase, StorageBackend, TableDefinition};
+use redb::{BackendError, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::codec::{self, RecordKind};
@@ -166,23 +166,23 @@ impl fmt::Debug for Backend {
 }
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.0.len()?)
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.len().map_err(io::Error::from)?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        Ok(self.0.read_at(offset, out)?)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.read_at(offset, out).map_err(io::Error::from)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        Ok(self.0.set_len(len)?)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.0.set_len(len).map_err(io::Error::from)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        Ok(self.0.sync_data()?)
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.sync_data().map_err(io::Error::from)?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        Ok(self.0.write_at(offset, data)?)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.write_at(offset, data).map_err(io::Error::from)?)
     }
 }

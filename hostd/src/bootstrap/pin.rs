@@ -29,6 +29,7 @@ pub enum ValidityCheck {
 }
 
 /// A client that talks to hosts of `site` only, whatever address they have.
+#[expect(deprecated, reason = "ring is our only cryptography backend")]
 pub fn client_config(
     site: SiteId,
     authority: Fingerprint,
@@ -154,6 +155,7 @@ mod tests {
         verify_at(pinned, chain, ValidityCheck::Kept, NOW_MS)
     }
 
+    #[expect(deprecated, reason = "ring is our only cryptography backend")]
     fn verify_at(
         (site, authority): (SiteId, Fingerprint),
         chain: &[CertificateDer<'static>],

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use des::Des;
-use des::cipher::{BlockEncrypt, KeyInit};
+use des::cipher::{BlockCipherEncrypt, KeyInit};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_node::admission::{AdmittedRequest, AdmittedSocket, Listener, RequestKind, Revocation};
@@ -56,7 +56,7 @@ pub(super) async fn serve(listener: Listener<TcpListener>, server: &Arc<Server>)
 fn encrypt(password: &str, mut challenge: [u8; 16]) -> [u8; 16] {
     let key: [u8; 8] = std::array::from_fn(|at| password.as_bytes().get(at).map_or(0, |byte| byte.reverse_bits()));
     let cipher = Des::new(&key.into());
-    challenge.chunks_mut(8).for_each(|block| cipher.encrypt_block(block.into()));
+    challenge.as_chunks_mut::<8>().0.iter_mut().for_each(|block| cipher.encrypt_block(block.into()));
     challenge
 }
 

@@ -52,7 +52,7 @@ pub async fn run(args: &CarryArgs) -> anyhow::Result<()> {
         }
     }
     let mut table = Table::new();
-    table.load_preset(ASCII_MARKDOWN).set_header(["connections", "MiB/s", "least", "most"]);
+    table.load_style(ASCII_MARKDOWN).set_header(["connections", "MiB/s", "least", "most"]);
     for (count, mut rates) in CONNECTIONS.into_iter().zip(rates) {
         rates.sort_by(f64::total_cmp);
         let cell = |rate: Option<&f64>| rate.map_or(String::new(), |rate| format!("{rate:.0}"));

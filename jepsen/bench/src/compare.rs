@@ -120,7 +120,7 @@ impl Comparison {
 
     fn print(&self, rate: &str) {
         let mut table = Table::new();
-        table.load_preset(ASCII_MARKDOWN);
+        table.load_style(ASCII_MARKDOWN);
         let titles =
             ["clients", "site", rate, "p50 ms", "p99 ms", "errors", "rate vs. peer (min, max)", "p99 vs. peer"];
         table.set_header(titles.into_iter().chain(Cost::TITLES));

@@ -38,7 +38,7 @@ impl FailoverArgs {
 
 pub async fn run(args: &FailoverArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Result<()> {
     let mut table = Table::new();
-    table.load_preset(ASCII_MARKDOWN);
+    table.load_style(ASCII_MARKDOWN);
     let attempt = ATTEMPT_TIMEOUT + TRIPS * Duration::from_millis(u64::from(args.delay_ms));
     table.set_header(["site", "runs", "median s", "p90 s", "max s"]);
     for kind in Kind::beside(peer) {

@@ -184,7 +184,7 @@ pub async fn run(args: &FollowersArgs, dir: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(&dir)?;
     let mut site = Site::begin(&dir).await?;
     let mut table = Table::new();
-    table.load_preset(ASCII_MARKDOWN).set_header([
+    table.load_style(ASCII_MARKDOWN).set_header([
         "followers",
         "commits/s",
         "p50 ms",

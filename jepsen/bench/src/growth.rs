@@ -60,7 +60,7 @@ struct Rows(Table);
 impl Rows {
     fn new() -> Rows {
         let mut table = Table::new();
-        table.load_preset(ASCII_MARKDOWN);
+        table.load_style(ASCII_MARKDOWN);
         table.set_header(["what", "took", "resident MiB", "peak MiB", "commits/s", "p99 ms", "max ms", "errors"]);
         Rows(table)
     }

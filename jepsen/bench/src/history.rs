@@ -328,7 +328,7 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
             size / 1e9,
         );
         let mut table = Table::new();
-        table.load_preset(ASCII_MARKDOWN).set_header(["report", "rows", "seconds"]);
+        table.load_style(ASCII_MARKDOWN).set_header(["report", "rows", "seconds"]);
         for (what, ovirt, own) in REPORTS {
             let sql = if is_file { own } else { ovirt };
             let sql =

@@ -94,6 +94,7 @@ enum Bench {
     Carry(carry::CarryArgs),
 }
 
+#[expect(deprecated, reason = "ring is our only cryptography backend")]
 pub fn run(args: &BenchArgs) -> anyhow::Result<bool> {
     // The provider can be installed once per process; a second attempt is harmless.
     let _ = rustls::crypto::ring::default_provider().install_default();

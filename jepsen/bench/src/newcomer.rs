@@ -85,7 +85,7 @@ pub async fn run(args: &NewcomerArgs, dir: &Path) -> anyhow::Result<()> {
         }
     };
     let mut table = Table::new();
-    table.load_preset(ASCII_MARKDOWN);
+    table.load_style(ASCII_MARKDOWN);
     table.set_header([
         format!("{} clients", args.clients).as_str(),
         "commits/s",

@@ -63,7 +63,7 @@ pub fn run(args: &PlaceArgs) -> anyhow::Result<()> {
         }
     }
     let mut table = Table::new();
-    table.load_preset(ASCII_MARKDOWN);
+    table.load_style(ASCII_MARKDOWN);
     table.set_header(["what", "p50 µs", "p99 µs", "max µs"]);
     for (what, times) in [("the scheduler's choice", scheduled), ("the whole decision, sealed", decided)] {
         let us = |ns: u64| format!("{:.0}", ns as f64 / 1000.0);

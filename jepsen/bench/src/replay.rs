@@ -46,7 +46,7 @@ struct Rows(Table);
 impl Rows {
     fn new() -> Rows {
         let mut table = Table::new();
-        table.load_preset(ASCII_MARKDOWN).set_header(["what", "took", "rate", "resident MiB"]);
+        table.load_style(ASCII_MARKDOWN).set_header(["what", "took", "rate", "resident MiB"]);
         Rows(table)
     }
 

@@ -52,7 +52,7 @@ pub async fn run(args: &SyncsArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Re
         bail!("{PROGRAM} not found; run `apt-get install strace`");
     }
     let mut table = Table::new();
-    table.load_preset(ASCII_MARKDOWN);
+    table.load_style(ASCII_MARKDOWN);
     table.set_header([
         "site",
         "commits",

@@ -39,7 +39,7 @@ pub struct WatchArgs {
 
 pub async fn run(args: &WatchArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Result<()> {
     let mut table = Table::new();
-    table.load_preset(ASCII_MARKDOWN);
+    table.load_style(ASCII_MARKDOWN);
     let titles = ["watchers", "site", "commits/s", "delivered", "due", "p50 ms", "p99 ms", "p99 vs. peer"];
     table.set_header(titles.into_iter().chain(Cost::TITLES));
     for &watchers in &args.watchers {

@@ -23,7 +23,7 @@ pub fn finished(response: &Value) -> Result<ExitCode> {
 /// Formats the host status table.
 pub fn status_table(status: &Value) -> String {
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::NOTHING);
+    table.load_style(comfy_table::presets::NOTHING);
     table.set_header(["HOST", "ADDRESS", "POWER", "AGENT", "NETWORK", "UNFLUSHED", "HUNG DISKS"]);
     for host in status["hosts"].as_array().into_iter().flatten() {
         let text = |field: &str| host[field].as_str().unwrap_or("-").to_owned();

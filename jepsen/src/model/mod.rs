@@ -172,7 +172,7 @@ pub struct ModelArgs {
 pub fn run(args: &ModelArgs) -> anyhow::Result<bool> {
     let mut table = Table::new();
     let header = ["hazard", "rule", "without it", "steps", "with it: states, all tried", "seconds"];
-    table.load_preset(ASCII_MARKDOWN).set_header(header);
+    table.load_style(ASCII_MARKDOWN).set_header(header);
     let mut passed = true;
     let mut add_row = |hazard: &str, rule: &dyn std::fmt::Debug, check: &dyn Fn(bool) -> ModelCheckResult| {
         let began = Instant::now();

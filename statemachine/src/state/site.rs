@@ -45,7 +45,7 @@ impl FromStr for Fingerprint {
 
     fn from_str(digits: &str) -> Result<Fingerprint, ()> {
         let mut bytes = [0; 32];
-        let pairs = digits.as_bytes().chunks_exact(2);
+        let pairs = digits.as_bytes().as_chunks::<2>().0;
         if digits.len() != 2 * bytes.len() {
             return Err(());
         }

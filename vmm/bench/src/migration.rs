@@ -95,7 +95,7 @@ fn fill(content: Content, bytes: u64) -> Result<GuestMemory> {
             continue;
         }
         let huge_pages = all.chunks_mut(2 << 20).step_by(if content == Content::Sparse { 16 } else { 1 });
-        for word in huge_pages.flat_map(|huge_page| huge_page.chunks_exact_mut(8)) {
+        for word in huge_pages.flat_map(|huge_page| huge_page.as_chunks_mut::<8>().0) {
             // Marsaglia's xorshift64.
             state ^= state << 13;
             state ^= state >> 7;

@@ -497,7 +497,7 @@ impl VmmConfig {
             ));
         }
         for (field, path) in [
-            ("kernel", Some(&self.kernel).filter(|_| self.firmware.is_none())),
+            ("kernel", self.firmware.is_none().then_some(&self.kernel)),
             ("firmware.code", self.firmware.as_ref().map(|firmware| &firmware.code)),
             ("firmware.vga_bios", self.firmware.as_ref().and_then(|firmware| firmware.vga_bios.as_ref())),
             ("firmware.network_boot", self.firmware.as_ref().and_then(|firmware| firmware.network_boot.as_ref())),

@@ -232,7 +232,7 @@ fn add_brand_string(leaves: &mut Leaves, model: CpuModel) {
     for (to, from) in text.iter_mut().zip(name.bytes()) {
         *to = from;
     }
-    for (function, part) in (0x8000_0002..).zip(text.chunks_exact(16)) {
+    for (function, part) in (0x8000_0002..).zip(text.as_chunks::<16>().0) {
         let dword = |at: usize| u32::from_le_bytes([part[at], part[at + 1], part[at + 2], part[at + 3]]);
         *leaves.entry(function, 0) =
             Leaf { eax: dword(0), ebx: dword(4), ecx: dword(8), edx: dword(12), ..Leaf::zero(function, 0) };

@@ -178,7 +178,7 @@ impl Layout {
 
     /// Ranges of RAM below 4 GiB that devices can reach but vCPUs cannot, sorted by address.
     pub fn holes(&self) -> Vec<Window> {
-        Some(VGA_HOLE).filter(|_| self.machine.has_firmware()).into_iter().chain(self.tseg()).collect()
+        self.machine.has_firmware().then_some(VGA_HOLE).into_iter().chain(self.tseg()).collect()
     }
 
     /// RAM, as mapped: the legacy hole below 1 MiB is backed too, because the tables live there.

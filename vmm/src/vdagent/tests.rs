@@ -1,7 +1,7 @@
 //! Tests the bridge with agents that frame their messages as the Linux and the Windows agent do.
 
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use super::{Bridge, ClipboardError, MAX_TEXT_BYTES};
 use crate::vnc::ConnectionOrigin;

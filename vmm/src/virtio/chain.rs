@@ -40,7 +40,7 @@ pub struct Segment {
 
 /// Buffers of one direction, in order. A small frame or disk request has at most two, which need no allocation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Segments(SmallVec<[Segment; 2]>);
+pub struct Segments(SmallVec<Segment, 2>);
 
 /// One request of the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,7 +135,7 @@ impl Segments {
             let segment = self.0[i];
             let len = u64::from(segment.len);
             if left < len {
-                let mut rest = SmallVec::from_slice(&self.0[i..]);
+                let mut rest = SmallVec::from(&self.0[i..]);
                 self.0.truncate(i);
                 if left > 0 {
                     self.0.push(Segment { len: left as u32, ..segment });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use rand::Rng;
+use rand::RngExt;
 use statemachine::command::Command;
 use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, HostId};

@@ -4,7 +4,7 @@ use std::fs;
 
 use backup_protocol::*;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::fixture::*;
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use backup_protocol::*;
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rustic_core::repofile::{BlobType, IndexPack};
 use rustic_core::{FileType, Id};
 use tempfile::TempDir;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use backup_protocol::*;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::fixture::*;
 

@@ -184,6 +184,7 @@ fn a_redirect_is_not_followed() {
 }
 
 #[test]
+#[expect(deprecated, reason = "ring is our only cryptography backend")]
 fn only_a_trusted_certificate_is_accepted() {
     let [own, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());

@@ -14,9 +14,8 @@ use backup_protocol::Failure;
 use fuser::{
     Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
     KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEntry, ReplyLseek, ReplyOpen,
-    Request, Session, SessionACL,
+    Request, Session, SessionACL, Whence,
 };
-use nix::libc::{SEEK_DATA, SEEK_HOLE};
 use nix::mount::MsFlags;
 
 /// Attributes never change.
@@ -137,17 +136,16 @@ impl Filesystem for ImageFilesystem {
         });
     }
 
-    fn lseek(&self, _: &Request, inode: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+    fn lseek(&self, _: &Request, inode: INodeNo, _: FileHandle, offset: u64, whence: Whence, reply: ReplyLseek) {
         let Some(disk) = self.disk(inode) else { return reply.error(Errno::EINVAL) };
-        let Some(start) = u64::try_from(offset).ok().filter(|start| *start < disk.size_bytes) else {
+        if offset >= disk.size_bytes {
             return reply.error(Errno::ENXIO);
-        };
-        match (whence, disk.extent_from(start)) {
-            (SEEK_DATA, Some(extent)) => reply.offset(extent.start.max(start) as i64),
-            (SEEK_DATA, None) => reply.error(Errno::ENXIO),
-            (SEEK_HOLE, Some(extent)) if extent.contains(&start) => reply.offset(extent.end as i64),
-            (SEEK_HOLE, _) => reply.offset(offset),
-            _ => reply.error(Errno::EINVAL),
+        }
+        match (whence, disk.extent_from(offset)) {
+            (Whence::Data, Some(extent)) => reply.offset(extent.start.max(offset)),
+            (Whence::Data, None) => reply.error(Errno::ENXIO),
+            (Whence::Hole, Some(extent)) if extent.contains(&offset) => reply.offset(extent.end),
+            (Whence::Hole, _) => reply.offset(offset),
         }
     }
 }

@@ -149,6 +149,7 @@ pub(super) fn servers_with(
     urls.iter().map(endpoint).collect()
 }
 
+#[expect(deprecated, reason = "ring is our only cryptography backend")]
 fn builder() -> reqwest::ClientBuilder {
     // reqwest needs a crypto provider even for a Unix socket. Installation fails harmlessly if the process already has
     // one.

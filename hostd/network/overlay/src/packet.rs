@@ -62,5 +62,5 @@ pub(crate) fn vlan_tag(auxdata: &[u8]) -> Option<[u16; 2]> {
     let field = |offset: usize| Some(u16::from_ne_bytes(*auxdata.get(offset..)?.first_chunk()?));
     let has_tag = u32::from_ne_bytes(*auxdata.first_chunk()?) & libc::TP_STATUS_VLAN_VALID != 0;
     let kind = field(std::mem::offset_of!(libc::tpacket_auxdata, tp_vlan_tpid))?;
-    Some([kind, field(std::mem::offset_of!(libc::tpacket_auxdata, tp_vlan_tci))?]).filter(|_| has_tag)
+    has_tag.then_some([kind, field(std::mem::offset_of!(libc::tpacket_auxdata, tp_vlan_tci))?])
 }

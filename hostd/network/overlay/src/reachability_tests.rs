@@ -1,7 +1,7 @@
 //! The bounds of docs/design/networks.md, on sites with random host ids.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

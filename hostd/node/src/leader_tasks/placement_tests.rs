@@ -1,7 +1,7 @@
 //! The clock is paused, so durations count the checks and commits that ran one after another.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use statemachine::command::{Actor, AffinityGroupChange, VmChange, VmSchedulingChange, VmSubject};
 use statemachine::state::{Affinity, FenceDevice, GuestStatus, PowerAction, ReleaseClass, RunStrategy, VmSpec};
 

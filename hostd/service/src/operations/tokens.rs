@@ -6,7 +6,7 @@ use hostd_api::token::{TokenCreate, TokenCreated, TokenDetails};
 use hostd_api::users::UserTokenCreate;
 use hostd_api::write::WriteResponse;
 use hostd_api::{ApiToken, JoinToken, Problem, Secret, SecretText, time};
-use rand::Rng;
+use rand::RngExt;
 use statemachine::command::Command;
 use statemachine::state::{Account, Created, TokenPurpose};
 use statemachine::view::{HostStatus, host_status};

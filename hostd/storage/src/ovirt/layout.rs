@@ -250,7 +250,7 @@ impl Domain {
     pub fn check_no_host(&self) -> Result {
         let stamps = || -> Result<Vec<Vec<u8>>> {
             let ids = self.bytes(&self.ids, 0, 8 * MIB)?;
-            let leases = ids.chunks_exact(512).filter(|sector| sector.starts_with(&LEASE_MAGIC));
+            let leases = ids.as_chunks::<512>().0.iter().filter(|sector| sector.starts_with(&LEASE_MAGIC));
             Ok(leases.map(|sector| sector[152..160].to_vec()).filter(|stamp| *stamp != [0; 8]).collect())
         };
         let before = stamps()?;

@@ -37,7 +37,7 @@ fn quantile(hosts: &[&HostUsage], quantile: f64) -> Values {
 pub(super) fn print_usage(title: &str, usage: &SiteUsage) {
     let mut table = Table::new();
     let titles = usage.hosts.first().into_iter().flat_map(|host| host.values.keys()).map(|metric| metric.title());
-    table.load_preset(ASCII_MARKDOWN).set_header(["role", "hosts"].into_iter().chain(titles));
+    table.load_style(ASCII_MARKDOWN).set_header(["role", "hosts"].into_iter().chain(titles));
     for (name, hosts, rank) in [
         ("leader", with_role(usage, Role::Leader), MEDIAN),
         ("other voters, median", with_role(usage, Role::Follower), MEDIAN),

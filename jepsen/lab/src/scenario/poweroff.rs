@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 
 use super::probe::{Access, Commit};

@@ -44,6 +44,7 @@ pub struct ProbeOptions {
 }
 
 /// The process: one task a host, each printing the clock at every answered commit.
+#[expect(deprecated, reason = "ring is our only cryptography backend")]
 pub async fn run(options: ProbeOptions) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let pem = std::fs::read(&options.ca).context("read the CA")?;
@@ -57,7 +58,7 @@ pub async fn run(options: ProbeOptions) -> Result<()> {
         let (http, token) = (http.clone(), token.trim().to_owned());
         tokio::spawn(async move {
             let mut last_commit: Option<(Instant, Duration)> = None;
-            for n in 0u64.. {
+            for n in 0..u64::MAX {
                 let recent = last_commit.filter(|(at, _)| at.elapsed() < LONG_ATTEMPT);
                 let timeout = recent.map_or(LONG_ATTEMPT, |(_, latency)| (latency * 2).min(LONG_ATTEMPT).max(shortest));
                 let begun = Instant::now();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 
 use super::guest::{BOOT_LIMIT, Guest, GuestSpec};
 use super::stage::{Counter, Stage, first_line, largest_gap};

@@ -40,7 +40,7 @@ impl Table {
 
     fn render(&self) -> String {
         let mut table = comfy_table::Table::new();
-        table.load_preset(comfy_table::presets::NOTHING);
+        table.load_style(comfy_table::presets::NOTHING);
         table.set_header(["MEASURED", "HERE", "PROMISE"]);
         for row in &self.rows {
             table.add_row(row);

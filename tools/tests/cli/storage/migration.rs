@@ -4,7 +4,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::guests::{GUEST, boots, kill_vmm, last, wait_for_progress};
 use crate::site::{Host, TestDir, until};

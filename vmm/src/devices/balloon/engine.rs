@@ -172,7 +172,7 @@ impl Reclaimer<'_> {
             self.metrics.refused_pages.add(named);
             return;
         }
-        let mut pages: Vec<u32> = bytes.chunks_exact(4).map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]])).collect();
+        let mut pages: Vec<u32> = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
         let (runs, rejected) = self.ram.runs(&mut pages);
         self.metrics.refused_pages.add(rejected + (named - count));
         for run in runs {

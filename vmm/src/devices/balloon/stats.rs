@@ -14,7 +14,7 @@ const NOT_KNOWN: u64 = u64::MAX;
 /// Skips unknown tags. If a tag repeats, the last value wins.
 pub fn decode(bytes: &[u8]) -> GuestMemoryStats {
     let mut stats = GuestMemoryStats::default();
-    for pair in bytes.chunks_exact(PAIR_BYTES).take(MAX_PAIRS) {
+    for pair in bytes.as_chunks::<PAIR_BYTES>().0.iter().take(MAX_PAIRS) {
         let (tag, value) = pair.split_at(2);
         let tag = u16::from_le_bytes([tag[0], tag[1]]);
         let mut bytes = [0; 8];

@@ -46,7 +46,7 @@ impl Active {
         };
         let take_port = |port: usize| {
             // A driver without MULTIPORT has the first port only.
-            let (receive, transmit) = Some(queues_of(port)).filter(|_| port == 0 || multiport)?;
+            let (receive, transmit) = (port == 0 || multiport).then(|| queues_of(port))?;
             let [receive, transmit] = take_pair(receive, transmit)?;
             Some(PortQueues { receive, transmit })
         };

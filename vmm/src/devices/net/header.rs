@@ -64,7 +64,7 @@ impl FrameHeader {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..2].copy_from_slice(&[self.flags, self.gso_type]);
         let words = [self.header_len, self.gso_size, self.checksum_start, self.checksum_offset, self.buffers];
-        for (word, place) in words.iter().zip(bytes[2..].chunks_exact_mut(2)) {
+        for (word, place) in words.iter().zip(bytes[2..].as_chunks_mut::<2>().0) {
             place.copy_from_slice(&word.to_le_bytes());
         }
         bytes

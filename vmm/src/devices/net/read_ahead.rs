@@ -58,7 +58,10 @@ impl ReadAhead {
         // SAFETY: this is the only reference to the mapping.
         let slots = unsafe { std::slice::from_raw_parts_mut(slots.as_ptr(), slots.size()) };
         // The batch grows with the backlog, which bounds the share of reads that find nothing.
-        let results = ring.read(tap, slots.chunks_exact_mut(READ_BUFFER_BYTES).take(self.backlog / 2));
+        let results = ring.read(
+            tap,
+            slots.as_chunks_mut::<READ_BUFFER_BYTES>().0.iter_mut().map(|slot| &mut slot[..]).take(self.backlog / 2),
+        );
         // A frame can arrive between two reads, so a failed read does not end the batch. If the tap has failed
         // permanently, the next plain read reports that.
         for (start, result) in (0..).step_by(READ_BUFFER_BYTES).zip(results) {

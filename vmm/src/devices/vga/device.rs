@@ -153,7 +153,7 @@ impl Shared {
             self.write_vga((offset - VGA) as u16, data);
         } else if (MODES..MODES + MODE_BYTES).contains(&offset) && offset.is_multiple_of(2) {
             let mut registers = locked(&self.registers);
-            for (register, value) in ((offset - MODES) / 2..).zip(data.chunks_exact(2)) {
+            for (register, value) in ((offset - MODES) / 2..).zip(data.as_chunks::<2>().0) {
                 self.write_mode(&mut registers, register as u16, u16::from_le_bytes([value[0], value[1]]));
             }
         }

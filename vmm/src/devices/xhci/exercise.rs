@@ -88,7 +88,7 @@ pub fn sample() -> Vec<(u8, Vec<u8>)> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

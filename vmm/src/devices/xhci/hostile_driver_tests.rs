@@ -171,7 +171,7 @@ proptest! {
                 DriverAction::Point(x, y, buttons) => _ = guest.point(x, y, buttons),
                 DriverAction::Read => {
                     guest.write(USBSTS, guest.read(USBSTS));
-                    guest.peek().truncate(0);
+                    guest.peek().clear();
                     guest.has_read();
                 }
                 DriverAction::Migrate => {

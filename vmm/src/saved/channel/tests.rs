@@ -3,7 +3,7 @@ use std::net::{Shutdown, TcpListener};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use vm_memory::{Bytes, GuestAddress, GuestMemoryBackend};
 
 use super::record::{RecordWriter, read_all};
@@ -202,7 +202,7 @@ fn invalid_records_are_rejected() {
 /// The encoder and the decoder are different libraries, and hosts of release 0.3 have the same decoder.
 #[test]
 fn pages_of_any_length_and_redundancy_survive_compression() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     let (target, mut random) = (memory(), rand::rngs::StdRng::seed_from_u64(74));
     let mut stream = Vec::new();
     let mut writer = RecordWriter::new(&mut stream, Compression::Zstd);

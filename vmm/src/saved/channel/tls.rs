@@ -12,7 +12,7 @@ use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
-use rustls::crypto::ring::{default_provider, sign};
+use rustls::crypto::ring::sign;
 use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
@@ -72,8 +72,9 @@ struct PinnedKey {
 }
 
 impl PinnedKey {
+    #[expect(deprecated, reason = "ring is our only cryptography backend")]
     fn new(key: ChannelKey) -> Arc<Self> {
-        Arc::new(Self { spki: spki(key).into(), provider: Arc::new(default_provider()) })
+        Arc::new(Self { spki: spki(key).into(), provider: Arc::new(rustls::crypto::ring::default_provider()) })
     }
 
     fn verify_key(&self, presented: &[u8]) -> Result<(), Error> {

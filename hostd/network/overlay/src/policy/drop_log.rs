@@ -95,7 +95,7 @@ fn parse(nic: &str, tap: &str, side: Side, element: Element<Concatenation>) -> O
         protocol,
         source: ip(source)?,
         destination: ip(destination)?,
-        port: Some(u16::try_from(port.as_u64()?).ok()?).filter(|_| [6, 17].contains(&protocol)),
+        port: [6, 17].contains(&protocol).then_some(u16::try_from(port.as_u64()?).ok()?),
         packets: element.counter?.packets,
         age_seconds: ENTRY_SECONDS.saturating_sub(element.expires),
     })

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use overlay::{ProbeScope, Warning};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use statemachine::command::{Actor, Command, PhysicalSettings, TrafficCommand};
 use statemachine::network::{HostPort, IpProtocol, NetworkPath, PathResult, PathStatus};
 

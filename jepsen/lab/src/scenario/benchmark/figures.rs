@@ -89,7 +89,7 @@ pub fn line(figures: &Figures) -> String {
 /// Medians of each program, and the vmm's figures divided by those of each machine type of QEMU in the same round: median, least, most.
 pub fn table(turns: &[Turn]) -> String {
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
+    table.load_style(comfy_table::presets::ASCII_MARKDOWN);
     let others = || Peer::ALL.into_iter().filter(|peer| *peer != Peer::Vmm);
     let mut header = vec!["vCPUs".to_owned(), "what".to_owned()];
     header.extend(Peer::ALL.iter().map(|peer| peer.name().to_owned()));

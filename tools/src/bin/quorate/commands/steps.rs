@@ -95,7 +95,7 @@ pub async fn for_each_vm(
         match result {
             Err(Failure::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
             Err(failure) => {
-                failure.report(context.format);
+                let _ = failure.report(context.format);
                 first_code.get_or_insert(failure.code());
                 failed.push(vm.as_str());
             }

@@ -75,7 +75,7 @@ impl Table {
     pub fn render(self) -> String {
         let mut table = comfy_table::Table::new();
         // Never wrap a row, even on a narrow terminal, so that `grep` matches whole rows.
-        table.load_preset(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+        table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         let header = Some(self.header).filter(|header| !header.is_empty());
         for mut cells in header.into_iter().chain(self.rows) {
             if let Some(column) = self.hidden_column {

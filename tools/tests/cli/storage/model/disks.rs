@@ -1,7 +1,7 @@
 //! Steps with single disks.
 
 use rand::seq::IteratorRandom;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 use super::{DISKS, DOMAINS, GUEST, MIB, Owner, World, guest};
 

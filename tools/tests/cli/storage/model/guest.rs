@@ -1,7 +1,7 @@
 //! The guest of `db`. Its writes follow from one counter, so the model takes that counter from a copy of the disk and
 //! still knows every byte.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::super::guests::last;
 use super::{DISKS, MIB, World};

@@ -1,6 +1,6 @@
 //! Runs commands, and disturbs their jobs with a hostd kill, a cancel or full domains.
 
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 
 use super::{DOMAIN_MIB, DOMAINS, World};

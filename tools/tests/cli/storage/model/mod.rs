@@ -21,7 +21,7 @@ use std::time::Instant;
 
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::guests::GUEST;
 use crate::site::{Host, TestDir, Tmpfs};

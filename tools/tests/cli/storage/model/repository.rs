@@ -1,6 +1,6 @@
 //! Backups of `db` in a repository, between the other steps of the model.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::verify::assert_same;
 use super::{DISKS, World};

@@ -1,6 +1,6 @@
 //! Steps in which domains leave a site, or a site loses its log.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::{DISKS, DOMAINS, World};

@@ -1,6 +1,6 @@
 //! Steps with the snapshots of `db`.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 
 use super::verify::assert_same;

@@ -1,6 +1,6 @@
 //! Steps with templates, clones and pools.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 
 use super::{DISKS, Owner, World};

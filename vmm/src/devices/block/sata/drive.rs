@@ -136,7 +136,7 @@ impl Drive {
         for (word, value, len) in [(10, serial.as_str(), 20), (23, revision, 8), (27, model, 40)] {
             // The first character is in the upper half of its word.
             let mut field = text(value, len);
-            field.chunks_exact_mut(2).for_each(<[u8]>::reverse);
+            field.as_chunks_mut::<2>().0.iter_mut().for_each(|pair| pair.reverse());
             put(word, &field);
         }
         put(255, &[HAS_CHECKSUM]);

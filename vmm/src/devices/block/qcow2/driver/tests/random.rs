@@ -1,7 +1,7 @@
 //! Random concurrent requests with storage errors, cancellations and power losses, on every kind of image.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::super::{LIMITS, Limits};
 use super::guest::{Guest, Request, TOP, qemu_img, read_with_qemu};

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
