@@ -51,7 +51,8 @@ export const messagesInKorean: MessageCatalog = {
     `${vm} 가상 머신이 반복해서 종료됩니다${detail(why)}. 원인이 해결될 때까지 재시작 간격이 늘어납니다: \`quorate vm show ${vm}\``,
   "host-lost": ({ host, outlook }) => `${host} 호스트가 응답하지 않습니다: ${reasonInKorean(outlook)}`,
   "host-keeps-guests": ({ vm, why }) => `${vm} 가상 머신을 다른 호스트로 대피시킬 수 없습니다${detail(why)}.`,
-  "host-saves-power": ({ host }) => `${host} 호스트는 절전을 위해 꺼져 있으며 필요하면 자동으로 켜집니다: \`quorate host activate ${host}\``,
+  "host-saves-power": ({ host }) =>
+    `${host} 호스트는 절전을 위해 꺼져 있으며 필요하면 자동으로 켜집니다: \`quorate host activate ${host}\``,
   "host-wakes": ({ host, why }) => `${host} 호스트의 전원을 켜는 중입니다${detail(why)}.`,
   "host-power-off-failed": ({ host, why }) =>
     `${host} 유휴 호스트의 전원을 끌 수 없습니다${detail(why)}. 펜스 장치를 확인한 뒤: \`quorate host activate ${host}\``,

@@ -624,7 +624,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "disk-needs-new-layer": "최상위 레이어 변경 중 호스트 장애가 발생하여 새 레이어가 필요합니다; `quorate job list --all`",
   "disk-backs-other": "디스크 {disk}이(가) 이 디스크의 스냅샷 위에 있는 오버레이입니다. 먼저 그 디스크를 삭제하거나 이동하십시오",
   "disk-not-overwritable": "UEFI 변수와 템플릿 디스크는 덮어쓸 수 없습니다",
-  "sparsify-fully-allocated": "사전 할당된 디스크이거나, 암호화되었거나 LUN에 있는 raw 디스크입니다. 씬 복사본을 만드십시오; `quorate disk copy`",
+  "sparsify-fully-allocated":
+    "사전 할당된 디스크이거나, 암호화되었거나 LUN에 있는 raw 디스크입니다. 씬 복사본을 만드십시오; `quorate disk copy`",
   "sparsify-needs-hard-disk": "ISO 이미지, UEFI 변수, 템플릿의 디스크는 공간을 회수할 수 없습니다",
   "sparsify-needs-stop": "가상 머신이 실행 중입니다. 먼저 중지하거나 게스트에서 `fstrim` 명령을 실행하십시오",
   "disk-not-resizable": "ISO 이미지, UEFI 변수, 템플릿 디스크는 크기를 바꿀 수 없습니다",

@@ -87,7 +87,14 @@ function ImageSourceDialog({ source, ...dialogProps }: DialogBaseProps & { sourc
       {(errorOf) => (
         <>
           {!source && (
-            <Field label={catalog.columns.name} {...bind("name")} means={texts.nameHelp} syntaxError={errorOf("name")} isRequired autoFocus />
+            <Field
+              label={catalog.columns.name}
+              {...bind("name")}
+              means={texts.nameHelp}
+              syntaxError={errorOf("name")}
+              isRequired
+              autoFocus
+            />
           )}
           <Field label="URL" {...bind("url")} means={texts.urlHelp} syntaxError={errorOf("url")} isRequired />
           <Field label={texts.checksumUrl} {...bind("checksumUrl")} means={texts.checksumUrlHelp} syntaxError={errorOf("checksumUrl")} />

@@ -141,7 +141,10 @@ export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context
   });
   return {
     vmName: name,
-    disk: source === "disk" ? null : { device: "root", body: { ...storage, ...size, ...original, ...(draft.encrypted && { encrypted: true }) } },
+    disk:
+      source === "disk"
+        ? null
+        : { device: "root", body: { ...storage, ...size, ...original, ...(draft.encrypted && { encrypted: true }) } },
     request: (newDisk) => ({
       method: "POST",
       path: "/v1/vms",
