@@ -4,7 +4,7 @@
 #   apt-get download linux-image-6.1.0-59-cloud-amd64 shim-signed grub-efi-amd64-signed
 #   for package in *.deb; do dpkg -x "$package" /tmp/packages; done
 #   cargo test -p vmm --test vmm --no-run          # prints the name of the program
-#   vmm/tests/emulated_host.sh /tmp/packages target/debug/deps/vmm-... secure_boot --skip without_smm --nocapture --test-threads 1
+#   vmm/tests/emulated_host.sh /tmp/packages target/debug/build/vmm/.../out/vmm-... secure_boot --skip without_smm --nocapture --test-threads 1
 #
 # It needs qemu-system-x86, busybox-static, cpio and lz4. It ends with the code of the program.
 set -euo pipefail

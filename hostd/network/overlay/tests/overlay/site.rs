@@ -65,9 +65,9 @@ pub fn cover(path: &Path, with: &Path) {
 }
 
 fn netd() -> PathBuf {
-    let program = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("quorate-netd");
-    assert!(program.exists(), "{} is not built; run `make build`", program.display());
-    program
+    let test = std::env::current_exe().unwrap();
+    let program = test.ancestors().map(|directory| directory.join("quorate-netd")).find(|path| path.is_file());
+    program.expect("quorate-netd is not built; run `make build`")
 }
 
 impl Site {
