@@ -85,7 +85,7 @@ fn input_is_bounded_and_entities_are_not_expanded() {
         (r#"<!DOCTYPE vm [<!ENTITY a "aa">]><vm><name>&a;</name></vm>"#.to_owned(), "DTD"),
         (format!("<vm>{}{}</vm>", "<a>".repeat(15_000), "</a>".repeat(15_000)), "32 levels"),
         (format!("<vm{attributes}/>"), "attributes"),
-        (format!("<vm>{}</vm>", "<a/>".repeat(30_000)), "limit"),
+        (format!("<vm>{}</vm>", "<a/>".repeat(30_000)), "too many"),
         ("{\"a\":".repeat(15_000), "recursion"),
         (" ".repeat(crate::BODY_BYTES_MAX + 1), "bytes"),
         ("<host/>".to_owned(), "expected the element <vm>"),

@@ -49,7 +49,8 @@ async fn a_preview_accepts_a_definition_up_to_its_limit() {
 async fn deeply_nested_definitions_are_rejected_without_exhausting_the_stack() {
     let host = TestHost::first("h1").await;
     for (content, cause) in [
-        (format!("<domain>{}{}</domain>", "<a>".repeat(200_000), "</a>".repeat(200_000)), "more than 128 levels"),
+        (format!("<domain>{}{}</domain>", "<a>".repeat(60_000), "</a>".repeat(60_000)), "more than 128 levels"),
+        (format!("<domain>{}{}</domain>", "<a>".repeat(200_000), "</a>".repeat(200_000)), "too deeply nested"),
         (
             format!("apiVersion: kubevirt.io/v1\nkind: VirtualMachine\nx: {}", "[".repeat(1 << 20)),
             "1000 nested brackets",
