@@ -42,9 +42,19 @@ def domain_key(domain: str) -> str:
     return saved.read_text()
 
 
+def is_encrypted(path: Path) -> bool:
+    return path.name.endswith(LUKS_MAGIC.hex())
+
+
+def padding_bytes(container: Path) -> int:
+    """An encrypted raw volume is padded to 4 KiB. No host maps those sectors, so they have no ciphertext."""
+    tail = container.read_bytes()[-4095:]
+    return (len(tail) - len(tail.rstrip(b"\0"))) // 512 * 512
+
+
 def storage_node(path: Path) -> Json:
     """The options that open a volume's image. cryptsetup unlocks an encrypted one, and QEMU decrypts it."""
-    if not path.name.endswith(LUKS_MAGIC.hex()):
+    if not is_encrypted(path):
         return {"driver": "file", "filename": str(path), "locking": "off"}
     state = FILES / f"luks-{path.name}"
     if not state.exists():
@@ -54,7 +64,12 @@ def storage_node(path: Path) -> Json:
         if done.returncode != 0:
             raise Finding("disk/encryption", f"the key of its domain does not unlock {path}: {done.stderr.strip()}")
         (state / "node").write_text(done.stdout)
-    return json.loads((state / "node").read_text())
+    # A copy, because QEMU ignores the backing file in an overlay's header only if the options name another file.
+    plain = str(state / "plain")
+    done = qemu_img("convert", "-O", "raw", f"json:{(state / 'node').read_text().strip()}", plain)
+    if done.returncode != 0:
+        raise Finding("disk/encryption", f"cannot decrypt {path}: {done.stderr.strip()[-400:]}")
+    return {"driver": "file", "filename": plain}
 
 
 def read_disk(disk: Json, files: dict[str, Path], is_open: bool) -> bytes:
@@ -63,11 +78,13 @@ def read_disk(disk: Json, files: dict[str, Path], is_open: bool) -> bytes:
     for layer in reversed(disk["layers"]):
         file = storage_node(files[layer["id"]])
         is_raw = layer["allocation"] != "thin"
+        if is_raw and is_encrypted(files[layer["id"]]):
+            os.truncate(file["filename"], os.path.getsize(file["filename"]) - padding_bytes(files[layer["id"]]))
         node = {"driver": "raw", "file": file} if is_raw else {"driver": "qcow2", "file": file, "backing": node}
     image = f"json:{json.dumps(node)}"
     done = qemu_img("convert", "-O", "raw", image, str(FILES / "actual"))
     if done.returncode == 0 and not is_raw and not is_open:
         done = qemu_img("check", image)
     if done.returncode not in (0, QEMU_IMG_LEAKS):
-        raise Finding("disk/format", f"{disk['name']}: {done.stderr.strip()[:400]}")
+        raise Finding("disk/format", f"{disk['name']}: {done.stderr.strip()[-400:]}")
     return (FILES / "actual").read_bytes()
