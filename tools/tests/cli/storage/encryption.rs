@@ -23,9 +23,12 @@ fn is_with_dm_crypt() -> bool {
     false
 }
 
-/// Puts the marker into `writer.raw`, and returns that image.
+/// Puts the marker into `writer.raw`, and returns that image. The guest itself writes the copy in its boot counter's
+/// sector back.
 fn marked_image(dir: &TestDir) -> Vec<u8> {
-    dir.sh(&format!("echo {MARKER} | dd of=writer.raw bs=1M seek=6 conv=notrunc"));
+    for offset in [512 + 64, 6 << 20] {
+        dir.sh(&format!("echo {MARKER} | dd of=writer.raw bs=1 seek={offset} conv=notrunc"));
+    }
     fs::read(dir.path("writer.raw")).unwrap()
 }
 
@@ -117,6 +120,7 @@ fn with_kvm_with_luks_a_guest_migrates_with_its_encrypted_local_disk_and_saves_n
     assert_eq!(settle(&leader), 1);
     let now = wait_for_progress(&leader, "web", "web-root");
     assert!(boots(&now) == 1 && last(&now) > written && now[6 << 20..] == image[6 << 20..]);
+    assert!(now[512 + 64..].starts_with(MARKER.as_bytes()));
     assert_eq!(leader.json("storage encryption two")["item"]["encrypted"], serde_json::json!(["web-root"]));
     // The firmware has its name in the guest's memory.
     for text in [MARKER, "SeaBIOS"] {
