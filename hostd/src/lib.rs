@@ -19,6 +19,9 @@
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
+// A `Problem` is built at most once per request, so boxing it would gain nothing.
+#![allow(clippy::result_large_err)]
+
 pub mod bootstrap;
 pub mod daemon;
 mod listeners;

@@ -1,5 +1,8 @@
 //! Limits the number and the duration of [workers](super::worker), so that no tenant delays the reports of others.
 
+// A `Problem` is built at most once per request, so boxing it would gain nothing.
+#![allow(clippy::result_large_err)]
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;

@@ -10,6 +10,8 @@
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
+// A `Problem` is built at most once per request, so boxing it would gain nothing.
+#![allow(clippy::result_large_err)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
 mod alarm_times;

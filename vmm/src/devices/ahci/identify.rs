@@ -41,9 +41,9 @@ pub fn identify(serial: &str) -> [u8; IDENTIFY_BYTES] {
     }
     for (word, value, len) in [(10, serial, 20), (23, "1.0", 8), (27, &format!("Quorate {PRODUCT}"), 40)] {
         // The first character is in the upper half of its word.
-        for (place, pair) in data[word * 2..].as_chunks_mut::<2>().0.iter_mut().zip(text(value, len).as_chunks::<2>().0)
+        for (field, pair) in data[word * 2..].as_chunks_mut::<2>().0.iter_mut().zip(text(value, len).as_chunks::<2>().0)
         {
-            place.copy_from_slice(&[pair[1], pair[0]]);
+            field.copy_from_slice(&[pair[1], pair[0]]);
         }
     }
     data

@@ -64,8 +64,8 @@ impl FrameHeader {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..2].copy_from_slice(&[self.flags, self.gso_type]);
         let words = [self.header_len, self.gso_size, self.checksum_start, self.checksum_offset, self.buffers];
-        for (word, place) in words.iter().zip(bytes[2..].as_chunks_mut::<2>().0) {
-            place.copy_from_slice(&word.to_le_bytes());
+        for (word, field) in words.iter().zip(bytes[2..].as_chunks_mut::<2>().0) {
+            field.copy_from_slice(&word.to_le_bytes());
         }
         bytes
     }
