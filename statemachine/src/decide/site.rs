@@ -34,12 +34,13 @@ use crate::state::{
 ///   of the CPU models; networks; guaranteed memory and memory policies; CPU pinning and NUMA nodes.
 /// - 13: cloud-init settings and unattend files for one run; host devices; host capabilities; options of hosts'
 ///   interfaces; failover profiles.
+/// - 14: the additions of release 0.5.
 ///
 /// A tagged field of a VM, a disk or a NIC with a higher level raises it.
 pub const FEATURE_LEVEL: u32 =
     if guest::TAGGED_FIELDS_LEVEL > LISTED_LEVEL { guest::TAGGED_FIELDS_LEVEL } else { LISTED_LEVEL };
 /// The last level in the list above.
-const LISTED_LEVEL: u32 = 13;
+const LISTED_LEVEL: u32 = 14;
 /// The most valid tokens at one time. Expired, used and revoked tokens do not count.
 const TOKENS_MAX: usize = 1000;
 /// User tokens are counted separately, so that many sign-ins cannot prevent a host from joining.

@@ -13,59 +13,12 @@ use statemachine::{Command, Event};
 use super::sampler::{Explorer, unreleased_samples};
 use super::{Pinned, lines};
 
-/// The feature level of release 0.3.
-const RELEASED_LEVEL: u32 = 12;
+/// The feature level of release 0.4.
+const RELEASED_LEVEL: u32 = 13;
 
 /// State entries and actors have no level of their own. Each new one is listed here with a new event, or a new variant
 /// in an event, without which it is never written: `("StateEntry::VmTags", "Event::VmTagged")`.
-const GATED_BY: &[(&str, &str)] = &[
-    ("StateEntry::Project", "Event::ProjectDefined"),
-    ("StateEntry::Owner", "Event::OwnerChanged"),
-    ("StateEntry::ProjectObject", "Event::OwnerChanged"),
-    ("StateEntry::RequiredGroup", "Event::RequiredGroupChanged"),
-    ("StateEntry::LostTemplateDomain", "Event::TemplateDomainLost"),
-    ("StateEntry::TpmReset", "Event::TpmResetOrdered"),
-    ("StateEntry::PoolTpmReset", "Event::PoolTpmPolicyChanged"),
-    ("StateEntry::HostDevices", "Event::HostDevicesReported"),
-    ("StateEntry::VfCount", "Event::HostVfCountChanged"),
-    ("StateEntry::DeviceMapping", "Event::DeviceMappingDefined"),
-    ("StateEntry::VfProfiles", "Event::VfProfileDefined"),
-    ("StateEntry::DeviceBookings", "Event::VmHostDevicesBooked"),
-    ("StateEntry::HostCapabilities", "Event::HostCapabilitiesReported"),
-    ("StateEntry::DiskOverwrite", "Event::DiskOverwriteBegan"),
-    ("StateEntry::FailoverSetting", "Event::FailoverProfileChanged"),
-    ("StateEntry::FailoverConfirmation", "Event::HostFailoverConfirmed"),
-    ("StateEntry::PowerSavingSettings", "Event::ClusterPowerSavingChanged"),
-    ("StateEntry::PowerSavingHost", "Event::HostPowerSavingBegan"),
-    ("StateEntry::DomainReservations", "Event::DomainReservationsChanged"),
-    ("StateEntry::Registration", "Event::HostRegistrationGranted"),
-    ("StateEntry::EncryptingDomain", "Event::DomainEncryptionChanged"),
-    ("StateEntry::DomainKey", "Event::DomainKeyDefined"),
-    ("StateEntry::EncryptedDisk", "Event::DiskEncryptionOrdered"),
-    ("StateEntry::RecreatedDisk", "Event::DiskRecreated"),
-    ("StateEntry::RepositorySettings", "Event::RepositoryConfigured"),
-    ("StateEntry::UnplannedFailover", "Event::FailoverPointRecorded"),
-    ("StateEntry::UnreadableRepository", "Event::RepositoryReadabilityChanged"),
-    ("StateEntry::PathFailures", "Event::NetworkPathsReported"),
-    ("StateEntry::HostAddresses", "Event::HostAddressesReported"),
-    ("StateEntry::DhcpOptions", "Event::DhcpOptionsChanged"),
-    ("StateEntry::ExternalEventId", "Event::ExternalEventRecorded"),
-    ("StateEntry::ExtendedRules", "Event::ExtendedRulesDefined"),
-    ("StateEntry::AddressSet", "Event::AddressSetDefined"),
-    ("StateEntry::CopyStatus", "Event::RepositoryConfigured"),
-    ("StateEntry::BackupTaskOption", "Event::BackupTaskOptionSet"),
-    ("StateEntry::ObjectProtection", "Event::ObjectBackupCompleted"),
-    ("StateEntry::BackupGroup", "Event::BackupGroupOrdered"),
-    ("StateEntry::GroupSchedule", "Event::BackupScheduleGroupingChanged"),
-    ("StateEntry::HostNetworkOptions", "Event::HostNetworkOptionsRequested"),
-    ("StateEntry::OverlayOptions", "Event::OverlayOptionsChanged"),
-    ("StateEntry::ProfileOptions", "Event::ProfileOptionsChanged"),
-    ("StateEntry::FurtherAddresses", "Event::FurtherAddressesChanged"),
-    ("StateEntry::VmImport", "Event::VmImportChanged"),
-    ("StateEntry::Lun", "Event::LunDefined"),
-    ("StateEntry::ImageSource", "Event::ImageSourceDefined"),
-    ("StateEntry::ImageVersion", "Event::ImageVersionDefined"),
-];
+const GATED_BY: &[(&str, &str)] = &[];
 
 /// The `Enum::Variant` of a line that describes a variant.
 fn variant_of(line: &str) -> Option<&str> {
