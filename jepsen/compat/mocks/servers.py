@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""servers.py DIRECTORY: a mock webhook receiver, SNMP manager and OpenID Connect provider on loopback.
+"""servers.py DIRECTORY: a mock webhook receiver, SNMP manager, image server and OpenID Connect provider on loopback.
 
 Each accepts only the secret that is in DIRECTORY, which proves that hostd still decrypts the copy in its log. Accepted
 deliveries are printed, one a line, after the line `ready`.
@@ -20,7 +20,7 @@ from pathlib import Path
 from urllib.parse import parse_qs
 
 ADDRESS = "127.0.0.1"
-WEBHOOK_PORT, OIDC_PORT, SNMP_PORT = 8080, 8443, 1162
+WEBHOOK_PORT, IMAGE_PORT, OIDC_PORT, SNMP_PORT = 8080, 8081, 8443, 1162
 ISSUER = f"https://{ADDRESS}:{OIDC_PORT}"
 CLIENT_ID = "quorate"
 DIRECTORY = Path(sys.argv[1])
@@ -73,6 +73,20 @@ class WebhookReceiver(Handler):
         self.respond(200, {})
 
 
+class ImageServer(Handler):
+    """Serves the files in the directory `published` beside DIRECTORY to the user `mirror`."""
+
+    def do_GET(self) -> None:
+        if self.headers["authorization"] != f"Basic {base64.b64encode(b'mirror:' + secret('images')).decode()}":
+            self.respond(401, {})
+            return
+        body = (DIRECTORY.parent / "published" / Path(self.path).name).read_bytes()
+        self.send_response(200)
+        self.send_header("content-length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
 class OidcProvider(Handler):
     """Signs in the user `dana`. There is no login page: the client passes the nonce as the authorization code."""
 
@@ -99,13 +113,14 @@ class OidcProvider(Handler):
 
 def main() -> None:
     receiver = ThreadingHTTPServer((ADDRESS, WEBHOOK_PORT), WebhookReceiver)
+    images = ThreadingHTTPServer((ADDRESS, IMAGE_PORT), ImageServer)
     provider = ThreadingHTTPServer((ADDRESS, OIDC_PORT), OidcProvider)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(DIRECTORY / "server.pem", DIRECTORY / "server.key")
     provider.socket = tls.wrap_socket(provider.socket, server_side=True)
     traps = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     traps.bind((ADDRESS, SNMP_PORT))
-    for server in (receiver, provider):
+    for server in (receiver, images, provider):
         threading.Thread(target=server.serve_forever, daemon=True).start()
     log("ready")
     while True:

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# The external systems of a site: fence devices, webhook receivers, an OpenID Connect provider and an LDAP server. They
-# exist only in the namespaces of site.sh. Their secrets and certificates are in $mocks, which is part of the pack.
+# The external systems of a site: fence devices, webhook receivers, an image server, an OpenID Connect provider and an
+# LDAP server. They exist only in the namespaces of site.sh. Their secrets and certificates are in $mocks, which is part of
+# the pack.
 
 : "${site:?}" "${here:?}"
 mocks=$site/mocks
@@ -11,7 +12,7 @@ secret() { cat "$mocks/$1.secret"; }
 make_mock_secrets() {
     local name
     mkdir -p "$mocks"
-    for name in fence-h1 fence-h2 fence-h3 signed snmp oidc ldap-reader ldap-bob alice; do
+    for name in fence-h1 fence-h2 fence-h3 signed snmp oidc ldap-reader ldap-bob alice images chap; do
         openssl rand -hex 16 >"$mocks/$name.secret"
     done
     local request=(openssl req -x509 -newkey rsa:2048 -nodes -days 36500)

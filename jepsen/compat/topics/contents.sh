@@ -28,11 +28,12 @@ qemu_img_checksum() {
 no_jobs() { [ "$(q job list -o json | json 'a["items"]')" = "[]" ]; }
 
 # The checksum of every volume on every domain. A layer names its parent by a bare id, so all get links in one directory.
-# The size limit leaves out the large volumes of saved memory.
+# The size limit leaves out the large volumes of saved memory. qemu-img cannot read encrypted volumes.
 volume_checksums() {
     local links=$site/volumes volume
     rm -rf "$links" && mkdir "$links"
-    find "$site/domains" "$site"/h?/data -path '*/vol/*' -type f -size -17M -exec ln -s -t "$links" {} +
+    find "$site/domains" "$site"/h?/data -path '*/vol/*' -type f -size -17M ! -name "${encrypted_volumes:?}" \
+        -exec ln -s -t "$links" {} +
     for volume in "$links"/*; do qemu_img_checksum "$volume" || return; done
 }
 

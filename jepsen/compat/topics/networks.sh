@@ -13,7 +13,11 @@ create_vm_with_nics() { # VM OPTION...
 # Network roles and the API address need a subnet of the hosts. Must run before the hosts start.
 add_host_subnet() {
     # Hosts list their interfaces from sysfs, which shows the network namespace that mounted it.
+    mkdir "${site:?}/block"
+    mount --bind /sys/devices/virtual/block "$site/block"
     mount -t sysfs -o ro sysfs /sys
+    # hostd sets the request size of the loop devices that it attaches for encrypted volumes.
+    mount --bind "$site/block" /sys/devices/virtual/block
     mount -t tmpfs tmpfs /sys/fs/cgroup
     ip link add name hosts up type veth peer name switch
     ip link set switch up

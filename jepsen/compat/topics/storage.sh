@@ -84,7 +84,7 @@ make_disks() {
     cp "$images/writer.raw" "$images/adopted.raw"
     q vm create adopted "${bios[@]}" --disk "id=root,path=$images/adopted.raw" --virtio-transitional
     q disk adopt adopted --storage data
-    rm "$images/adopted.raw"
+    rm -f "$images/adopted.raw"
     expect_letters adopted - ""
 
     q vm create desktop --os windows --tpm --secure-boot --clock-offset +09:00 --instance-type small \
