@@ -20,15 +20,22 @@ OBJECTS = {
     "domain": ["data"],
     "group": ["web"],
     "host": ["h1"],
+    "lun": ["tablespace"],
     "network": ["front"],
     "pool": ["lab"],
+    "project": ["shop", "finance"],
     "repository": ["vault"],
+    "set": ["blocklist"],
+    "source": ["cloud"],
     "template": ["gold"],
 }
+# A pack with projects has these instead.
+LEVEL_13_OBJECTS = {"vm": ["least", "tenant", "shop-web"], "disk": ["resized", "shop-web-root"]}
 # Each entry gets a user for each built-in role, in addition to the users of the pack.
 SCOPES = [[""], ["--cluster Default"], ["--vm least"]]
 SHARED_OBJECTS = ["--storage data", "--template gold", "--network front", "--pool lab"]
 LEVEL_12_SCOPES = [["--cluster team"], ["--cluster team", *SHARED_OBJECTS], SHARED_OBJECTS, ["--data-center Default"]]
+LEVEL_13_SCOPES = [["--project shop"]]
 # The state machine authorizes these writes, so they need a valid body. The others are denied before it is read.
 BODIES: dict[str, list[dict[str, Any]]] = {
     "POST /v1/vms": [
@@ -57,6 +64,7 @@ BODIES: dict[str, list[dict[str, Any]]] = {
 }
 # The items of these lists are compared too.
 LISTS = ["vms", "disks", "templates", "pools", "storage", "clusters", "data-centers", "networks", "security-groups"]
+LISTS += ["projects", "address-sets", "device-mappings", "luns", "image-sources"]
 
 # Wrong results of release 0.3 that were corrected: the user and request, the former outcome, and the present one.
 CORRECTIONS = [
@@ -76,8 +84,13 @@ def quorate(line: str) -> str:
     return done.stdout.strip()
 
 
+def has_projects(pack: Path) -> bool:
+    return (pack / "answers/projects.json").exists()
+
+
 def create_tokens(pack: Path) -> dict[str, str]:
     scopes = SCOPES + (LEVEL_12_SCOPES if (pack / "answers/networks.json").exists() else [])
+    scopes += LEVEL_13_SCOPES if has_projects(pack) else []
     for (number, options), role in itertools.product(enumerate(scopes), ("viewer", "operator", "admin")):
         quorate(f"user set {role}-{number}")
         for option in options:
@@ -91,9 +104,10 @@ def create_tokens(pack: Path) -> dict[str, str]:
 def requests(pack: Path) -> list[tuple[str, str, str | None]]:
     """Every operation of the release, except those that would sign the user out. Writes are dry runs."""
     found: list[tuple[str, str, str | None]] = []
+    objects = OBJECTS | (LEVEL_13_OBJECTS if has_projects(pack) else {})
     for route, methods in json.loads((pack / "answers/openapi.json").read_text())["paths"].items():
         keys = re.findall(r"{(\w+)}", route)
-        for method, *values in itertools.product(map(str.upper, methods), *(OBJECTS.get(key, ["1"]) for key in keys)):
+        for method, *values in itertools.product(map(str.upper, methods), *(objects.get(key, ["1"]) for key in keys)):
             path = route.format(**dict(zip(keys, values, strict=True)))
             if method == "GET":
                 found.append((method, path, None))
