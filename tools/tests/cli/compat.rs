@@ -22,6 +22,7 @@ pack_tests! {
     data_and_clients_of_release_0_1_still_work: "1ef92bf",
     data_and_clients_of_release_0_2_still_work: "6b0a5d2",
     data_and_clients_of_release_0_3_still_work: "c2c3de69",
+    data_and_clients_of_release_0_4_still_work: "07bce190",
 }
 
 fn compat_directory() -> PathBuf {
