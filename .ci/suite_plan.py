@@ -45,15 +45,44 @@ def matching(suites: list[Suite], patterns: list[str]) -> list[Suite]:
     return list(selected.values())
 
 
-def rotation(suites: list[Suite], changed: list[str], turn: int, budget_s: float) -> list[Suite]:
-    """Fills the budget, first with the suites whose paths changed. Each turn starts one suite later."""
-    durations = {it.name: it.seconds for it in suites if it.seconds is not None and it.seconds <= budget_s}
+def fill(suites: list[Suite], budget_s: float) -> list[Suite]:
+    """Takes each suite, in order, that still fits into the budget."""
     chosen = []
-    for is_affected in (True, False):
-        group = [it for it in suites if it.name in durations and it.is_affected_by(changed) == is_affected]
-        first = turn % max(len(group), 1)
-        for suite in group[first:] + group[:first]:
-            if durations[suite.name] <= budget_s:
-                budget_s -= durations[suite.name]
-                chosen.append(suite)
+    for suite in suites:
+        if suite.seconds is not None and suite.seconds <= budget_s:
+            budget_s -= suite.seconds
+            chosen.append(suite)
     return chosen
+
+
+def runs_per_rotation(suites: list[Suite], budget_s: float) -> int:
+    """How many runs without changed paths it takes until each suite that fits into the budget has run."""
+    runs = 0
+    while chosen := fill(suites, budget_s):
+        suites = [it for it in suites if it not in chosen]
+        runs += 1
+    return runs
+
+
+def rotation(
+    suites: list[Suite], changed: list[str], history: list[list[str]], turn: int, budget_s: float
+) -> list[Suite]:
+    """Fills the budget, first with the suites whose paths changed, and in each group with those that waited longest.
+
+    `history` has the names that each earlier run executed, oldest first. A suite that has waited for a full rotation
+    counts as changed, because changed paths alone can fill every run. Among equals, each turn starts one suite later,
+    so that a machine without a history does not always choose the same.
+    """
+    last_run = {name: number for number, names in enumerate(history, 1) for name in names}
+    overdue_since = len(history) - runs_per_rotation(suites, budget_s)
+
+    def is_urgent(suite: Suite) -> bool:
+        return suite.is_affected_by(changed) or last_run.get(suite.name, 0) <= overdue_since
+
+    fitting = [it for it in suites if fill([it], budget_s)]
+    queue = []
+    for urgent in (True, False):
+        group = [it for it in fitting if is_urgent(it) == urgent]
+        first = turn % max(len(group), 1)
+        queue += sorted(group[first:] + group[:first], key=lambda it: last_run.get(it.name, 0))
+    return fill(queue, budget_s)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / ".ci"))
-from suite_plan import Suite, parse, rotation
+from suite_plan import Suite, parse, rotation, runs_per_rotation
 
 SUITES = parse((ROOT / ".ci/suites.toml").read_text())
 
@@ -52,7 +52,7 @@ class Rotation(unittest.TestCase):
             for changed in (set(), set(rng.sample(sorted(fitting), 3))):
                 first = set()
                 for turn in range(len(suites)):
-                    chosen = rotation(suites, [f"{name}/file" for name in changed], turn, 720)
+                    chosen = rotation(suites, [f"{name}/file" for name in changed], [], turn, 720)
                     names = [it.name for it in chosen]
                     left = 720 - sum(it.seconds for it in chosen)
                     self.assertGreaterEqual(left, 0)
@@ -60,6 +60,20 @@ class Rotation(unittest.TestCase):
                     self.assertEqual(names, sorted(names, key=lambda name: name not in changed))
                     first.add(names[0])
                 self.assertEqual(first, changed or fitting, seed)
+
+    def test_changed_paths_in_every_run_starve_no_suite(self):
+        for seed in range(30):
+            rng = random.Random(seed)
+            suites = [Suite(f"s{n}", "true", [f"s{n}/"], seconds=rng.randint(1, 600)) for n in range(30)]
+            changed = [f"s{n}/file" for n in range(10)]
+            history = []
+            # One rotation until a suite is overdue, one until its turn, and a margin for the order of filling.
+            window = 2 * runs_per_rotation(suites, 720) + 3
+            for _ in range(3 * window):
+                history.append([it.name for it in rotation(suites, changed, history, rng.randrange(1000), 720)])
+            self.assertIn(history[0][0], [f"s{n}" for n in range(10)])
+            for start in range(2 * window):
+                self.assertEqual(len(set().union(*history[start : start + window])), len(suites), (seed, start))
 
 
 class Runner(unittest.TestCase):
@@ -80,7 +94,7 @@ class Runner(unittest.TestCase):
         self.write(".ci/suites.toml", "".join(rows) + more)
 
     def suites(self, *arguments):
-        environment = {**os.environ, "QUORATE_CI_BASE": ""}
+        environment = {**os.environ, "QUORATE_CI_BASE": "", "QUORATE_CACHE": str(self.root / "target/cache")}
         command = [sys.executable, self.root / ".ci/suites", *arguments]
         done = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
         return done.returncode, done.stdout + done.stderr
@@ -119,6 +133,16 @@ class Runner(unittest.TestCase):
         code, output = self.suites("rotate")
         self.assertEqual(code, 1)
         self.assertIn("the cause", output)
+
+    def test_rotations_of_one_commit_take_turns_but_repeat_a_failure(self):
+        row = "[{0}]\ncommand = 'printf {0} >>target/ran; test -e target/fixed'\npaths = []\nseconds = 400\n"
+        self.table(more="".join(map(row.format, "abc")))
+        self.assertIn("a full rotation of 3 suites takes about 3 runs", self.suites("list")[1])
+        self.assertEqual(self.suites("rotate")[0], 1)
+        self.write("target/fixed", "")
+        self.assertEqual([self.suites("rotate")[0] for _ in range(3)], [0, 0, 0])
+        ran = (self.root / "target/ran").read_text()
+        self.assertEqual((ran[0], sorted(ran[1:])), (ran[1], list("abc")))
 
     def test_a_mistyped_name_or_field_is_an_error(self):
         self.table(a="true")
