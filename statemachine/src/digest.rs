@@ -4,8 +4,10 @@
 //! entries (a multiset hash). Changing one entity costs one hash, and no list of "touched" entities
 //! can be wrong. The sum is recomputed in full at each snapshot and compared.
 
+use std::any::Any;
 use std::borrow::Borrow;
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -76,11 +78,42 @@ impl fmt::Debug for Digest {
 }
 
 /// An entity with the hash and length of its canonical encoding.
-#[derive(Debug, Clone, PartialEq)]
-struct Hashed<V> {
-    value: V,
+struct Hashed<V: ?Sized> {
     encoding: Encoding,
+    value: V,
 }
+
+/// An entity without its type. `imbl` is then instantiated for each type of key, and not for each map of the state.
+#[derive(Clone)]
+struct Entry(Arc<Hashed<dyn Any + Send + Sync>>);
+
+const WRONG_TYPE: &str = "a map holds only values of its own type";
+
+impl Entry {
+    fn value<V: MapValue>(&self) -> &V {
+        self.0.value.downcast_ref().expect(WRONG_TYPE)
+    }
+
+    /// Copies the value first if another map shares it.
+    fn make_mut<V: MapValue>(&mut self) -> (&mut V, &mut Encoding) {
+        if Arc::strong_count(&self.0) > 1 {
+            self.0 = Arc::new(Hashed { encoding: self.0.encoding, value: self.value::<V>().clone() });
+        }
+        let hashed = Arc::get_mut(&mut self.0).expect("no weak reference exists");
+        (hashed.value.downcast_mut().expect(WRONG_TYPE), &mut hashed.encoding)
+    }
+}
+
+impl PartialEq for Entry {
+    fn eq(&self, other: &Entry) -> bool {
+        self.0.encoding == other.0.encoding
+    }
+}
+
+/// What a [`DigestMap`] can hold.
+pub trait MapValue: Clone + Serialize + Send + Sync + 'static {}
+
+impl<V: Clone + Serialize + Send + Sync + 'static> MapValue for V {}
 
 /// The hash and length of an encoded entry.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -100,16 +133,31 @@ impl Encoding {
 ///
 /// Changing a shared map copies each node on the path to the entry, with all its neighbors. So entities are behind `Arc`,
 /// and keys should be cheap to clone.
-#[derive(Debug, Clone, PartialEq)]
-pub struct DigestMap<K: Ord + Clone, V: Clone> {
+#[derive(Clone)]
+pub struct DigestMap<K: Ord + Clone, V> {
     domain: &'static str,
-    entries: OrdMap<K, Arc<Hashed<V>>>,
+    entries: OrdMap<K, Entry>,
     sum: Digest,
     bytes: u64,
+    value_type: PhantomData<V>,
 }
 
-impl<K: Ord + Clone, V: Clone + PartialEq> DigestMap<K, V> {
-    /// The keys whose entries differ from those of a later map. Shared nodes are skipped.
+impl<K: Ord + Clone + Serialize + fmt::Debug, V: MapValue + fmt::Debug> fmt::Debug for DigestMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+/// Compares the values too, so that a test of a round trip notices a field that the encoding omits.
+impl<K: Ord + Clone + Serialize, V: MapValue + PartialEq> PartialEq for DigestMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        (self.domain, self.sum, self.bytes) == (other.domain, other.sum, other.bytes)
+            && (self.entries.ptr_eq(&other.entries) || self.iter().eq(other.iter()))
+    }
+}
+
+impl<K: Ord + Clone, V> DigestMap<K, V> {
+    /// The keys whose encoded entries differ from those of a later map. Shared nodes are skipped.
     pub fn changed<'a>(&'a self, later: &'a DigestMap<K, V>) -> impl Iterator<Item = &'a K> {
         self.entries.diff(&later.entries).map(|difference| match difference {
             DiffItem::Add(key, _) | DiffItem::Remove(key, _) => key,
@@ -121,11 +169,11 @@ impl<K: Ord + Clone, V: Clone + PartialEq> DigestMap<K, V> {
 impl<K, V> DigestMap<K, V>
 where
     K: Ord + Clone + Serialize,
-    V: Clone + Serialize,
+    V: MapValue,
 {
     /// An empty map; `domain` keeps equal encodings of different kinds apart.
     pub fn new(domain: &'static str) -> Self {
-        DigestMap { domain, entries: OrdMap::new(), sum: Digest::default(), bytes: 0 }
+        DigestMap { domain, entries: OrdMap::new(), sum: Digest::default(), bytes: 0, value_type: PhantomData }
     }
 
     pub fn get<Q>(&self, key: &Q) -> Option<&V>
@@ -133,7 +181,7 @@ where
         K: Borrow<Q>,
         Q: Ord + ?Sized,
     {
-        self.entries.get(key).map(|entry| &entry.value)
+        self.entries.get(key).map(Entry::value)
     }
 
     pub fn contains(&self, key: &K) -> bool {
@@ -149,12 +197,12 @@ where
     }
 
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        self.entries.iter().map(|(key, entry)| (key, &entry.value))
+        self.entries.iter().map(|(key, entry)| (key, entry.value()))
     }
 
     /// Iterates from `first` on, whether or not that key exists.
     pub fn iter_from(&self, first: K) -> impl Iterator<Item = (&K, &V)> {
-        self.entries.range(first..).map(|(key, entry)| (key, &entry.value))
+        self.entries.range(first..).map(|(key, entry)| (key, entry.value()))
     }
 
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
@@ -164,15 +212,15 @@ where
     pub fn insert(&mut self, key: K, value: V) {
         let encoding = Encoding::of(self.domain, &key, &value);
         self.count(encoding);
-        if let Some(old) = self.entries.insert(key, Arc::new(Hashed { value, encoding })) {
-            self.discount(old.encoding);
+        if let Some(old) = self.entries.insert(key, Entry(Arc::new(Hashed { encoding, value }))) {
+            self.discount(old.0.encoding);
         }
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let old = self.entries.remove(key)?;
-        self.discount(old.encoding);
-        Some(Arc::unwrap_or_clone(old).value)
+        self.discount(old.0.encoding);
+        Some(old.value::<V>().clone())
     }
 
     /// Retains the entries for which `keep` returns true.
@@ -185,10 +233,10 @@ where
 
     /// Changes one entity in place; an absent key is left absent (`evolve` is total).
     pub fn update(&mut self, key: &K, change: impl FnOnce(&mut V)) {
-        let Some(entry) = self.entries.get_mut(key).map(Arc::make_mut) else { return };
-        change(&mut entry.value);
-        let encoding = Encoding::of(self.domain, key, &entry.value);
-        let old = std::mem::replace(&mut entry.encoding, encoding);
+        let Some((value, stored)) = self.entries.get_mut(key).map(Entry::make_mut) else { return };
+        change(value);
+        let encoding = Encoding::of(self.domain, key, &*value);
+        let old = std::mem::replace(stored, encoding);
         self.discount(old);
         self.count(encoding);
     }
@@ -216,8 +264,8 @@ where
     /// Recomputes the digest from every entry. Differs from [`Self::digest`] only if memory is corrupt.
     pub fn recompute(&self) -> Digest {
         let mut sum = Digest::default();
-        for (key, entry) in &self.entries {
-            sum.add(Encoding::of(self.domain, key, &entry.value).hash);
+        for (key, value) in self.iter() {
+            sum.add(Encoding::of(self.domain, key, value).hash);
         }
         sum
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use statemachine::digest::DigestMap;
+use statemachine::digest::{DigestMap, MapValue};
 use statemachine::state::{GuestDocument, GuestSecret};
 use statemachine::{Fold, Seq, State, VmId};
 use utoipa::{IntoParams, ToSchema};
@@ -126,7 +126,7 @@ fn diff_entities<K, V>(
     view: impl Fn(&State, K, &V) -> (String, Value),
 ) where
     K: Ord + Copy + Serialize + std::fmt::Display,
-    V: Clone + Serialize,
+    V: MapValue,
 {
     let keys: BTreeSet<K> = map(before).iter().chain(map(after).iter()).map(|(id, _)| *id).collect();
     let view_in = |state, id| map(state).get(&id).map(|it| view(state, id, it));

@@ -6,7 +6,7 @@ use std::ops::Deref;
 use serde::Serialize;
 use serde_json::Value;
 use statemachine::command::{Actor, ReportId};
-use statemachine::digest::DigestMap;
+use statemachine::digest::{DigestMap, MapValue};
 use statemachine::ids::{DiskId, DomainId, SnapshotId, TemplateId};
 use statemachine::state::{Host, Permit, Vm};
 use statemachine::storage::{Domain, StoredDisk};
@@ -68,15 +68,15 @@ impl<'a> Draw<'a> {
         self.tenant.filter(|_| !self.one_in(5))
     }
 
-    pub fn key<K: Ord + Clone + Serialize, V: Clone + Serialize>(&self, map: &'a DigestMap<K, V>) -> Option<&'a K> {
+    pub fn key<K: Ord + Clone + Serialize, V: MapValue>(&self, map: &'a DigestMap<K, V>) -> Option<&'a K> {
         self.pick(map.iter().map(|(key, _)| key))
     }
 
-    pub fn name_in<V: Clone + Serialize>(&self, map: &'a DigestMap<String, V>) -> Option<&'a String> {
+    pub fn name_in<V: MapValue>(&self, map: &'a DigestMap<String, V>) -> Option<&'a String> {
         self.pick_named(map.iter().map(|(name, _)| (name, name)))
     }
 
-    pub fn new_or_existing<V: Clone + Serialize>(&self, prefix: &str, map: &'a DigestMap<String, V>) -> String {
+    pub fn new_or_existing<V: MapValue>(&self, prefix: &str, map: &'a DigestMap<String, V>) -> String {
         self.maybe(self.name_in(map).cloned()).flatten().unwrap_or(self.name(prefix))
     }
 
