@@ -36,7 +36,7 @@ impl Client {
         limits: CaptureBody,
     ) -> Result<impl Stream<Item = Result<Bytes, ClientError>>, ClientError> {
         let path = ["v1", "vms", vm, "nics", nic, "capture"];
-        let (endpoint, response) = self.send(|endpoint| endpoint.request(Method::POST, &path).json(&limits)).await?;
+        let (endpoint, response) = self.send(&|endpoint| endpoint.request(Method::POST, &path).json(&limits)).await?;
         Ok(response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error)))
     }
 
@@ -46,7 +46,7 @@ impl Client {
         vm: &str,
     ) -> Result<(u64, impl Stream<Item = Result<Bytes, ClientError>>), ClientError> {
         let path = ["v1", "vms", vm, "memory-dump"];
-        let (endpoint, response) = self.send(|endpoint| endpoint.request(Method::GET, &path)).await?;
+        let (endpoint, response) = self.send(&|endpoint| endpoint.request(Method::GET, &path)).await?;
         let Some(size_bytes) = response.content_length() else {
             return Err(ClientError::NotOurs { whom: endpoint.to_string(), status: response.status().as_u16() });
         };
@@ -57,7 +57,7 @@ impl Client {
         let request = |endpoint: &super::connect::Endpoint| {
             endpoint.request(Method::GET, path).header(header::CONNECTION, "Upgrade").header(header::UPGRADE, protocol)
         };
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(ClientError::NotOurs { whom: endpoint.to_string(), status: response.status().as_u16() });
         }

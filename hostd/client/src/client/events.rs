@@ -172,10 +172,11 @@ impl EventStream<'_> {
             self.query.from = None;
         }
         let (query, describe) = (&self.query, self.describe);
-        let open = self.client.send(|endpoint| {
+        let build = |endpoint: &super::connect::Endpoint| {
             let request = endpoint.request(Method::GET, &["v1", "events"]).query(query);
             request.header(header::ACCEPT, "text/event-stream").header(DESCRIBE_HEADER, describe.to_string())
-        });
+        };
+        let open = self.client.send(&build);
         let (endpoint, response) = match tokio::time::timeout(IDLE_TIMEOUT, open).await {
             Ok(opened) => opened?,
             Err(_) => {

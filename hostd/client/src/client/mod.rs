@@ -58,6 +58,9 @@ struct ReadOptions {
     at: Option<At>,
 }
 
+/// A trait object, so that the code that sends and retries is compiled once, and not for each of hundreds of callers.
+type BuildRequest<'a> = &'a (dyn Fn(&Endpoint) -> RequestBuilder + Sync);
+
 impl Client {
     pub fn new(options: &Options) -> Result<Client, ClientError> {
         Ok(Client { endpoints: connect::endpoints(options)?, dry_run: false, read_options: ReadOptions::default() })
@@ -72,7 +75,7 @@ impl Client {
     /// Ends the session whose token this client has.
     pub async fn sign_out(&self) -> Result<(), ClientError> {
         let path = ["v1", "session"];
-        self.send(|endpoint| endpoint.request(Method::DELETE, &path).timeout(REQUEST_TIMEOUT)).await.map(drop)
+        self.send(&|endpoint| endpoint.request(Method::DELETE, &path).timeout(REQUEST_TIMEOUT)).await.map(drop)
     }
 
     /// Makes every write a dry run, which returns [`ClientError::Tried`] with the events that it would cause.
@@ -105,34 +108,54 @@ impl Client {
     }
 
     /// Reads `path`, whose parts are escaped here.
-    pub async fn get<T: DeserializeOwned>(&self, path: &[&str], query: &impl Serialize) -> Result<T, ClientError> {
-        self.send_with_retry(|endpoint| endpoint.request(Method::GET, path).query(query).query(&self.read_options))
+    pub async fn get<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        query: &(impl Serialize + Sync),
+    ) -> Result<T, ClientError> {
+        self.send_with_retry(&|endpoint| endpoint.request(Method::GET, path).query(query).query(&self.read_options))
             .await
     }
 
     /// Reads without retries, for callers that poll anyway.
-    pub async fn get_once<T: DeserializeOwned>(&self, path: &[&str], query: &impl Serialize) -> Result<T, ClientError> {
+    pub async fn get_once<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        query: &(impl Serialize + Sync),
+    ) -> Result<T, ClientError> {
         let request = |endpoint: &Endpoint| endpoint.request(Method::GET, path).query(query).timeout(REQUEST_TIMEOUT);
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         body_of(endpoint, response).await
     }
 
     /// Reads a body that is not JSON.
-    pub async fn bytes(&self, path: &[&str], query: &impl Serialize) -> Result<Vec<u8>, ClientError> {
+    pub async fn bytes(&self, path: &[&str], query: &(impl Serialize + Sync)) -> Result<Vec<u8>, ClientError> {
         let request = |endpoint: &Endpoint| endpoint.request(Method::GET, path).query(query).timeout(REQUEST_TIMEOUT);
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         bounded_body(endpoint, response).await
     }
 
-    pub async fn post<T: DeserializeOwned>(&self, path: &[&str], body: &impl Serialize) -> Result<T, ClientError> {
+    pub async fn post<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, ClientError> {
         self.write(Method::POST, path, body).await
     }
 
-    pub async fn put<T: DeserializeOwned>(&self, path: &[&str], body: &impl Serialize) -> Result<T, ClientError> {
+    pub async fn put<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, ClientError> {
         self.write(Method::PUT, path, body).await
     }
 
-    pub async fn patch<T: DeserializeOwned>(&self, path: &[&str], body: &impl Serialize) -> Result<T, ClientError> {
+    pub async fn patch<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, ClientError> {
         self.write(Method::PATCH, path, body).await
     }
 
@@ -141,7 +164,7 @@ impl Client {
             return self.send_dry_run(Method::DELETE, path, &()).await;
         }
         let key = Uuid::new_v4().to_string();
-        self.send_with_retry(|endpoint| endpoint.request(Method::DELETE, path).header(IDEMPOTENCY_KEY_HEADER, &key))
+        self.send_with_retry(&|endpoint| endpoint.request(Method::DELETE, path).header(IDEMPOTENCY_KEY_HEADER, &key))
             .await
     }
 
@@ -149,7 +172,7 @@ impl Client {
     pub async fn delete_with<T: DeserializeOwned>(
         &self,
         path: &[&str],
-        body: &impl Serialize,
+        body: &(impl Serialize + Sync),
     ) -> Result<T, ClientError> {
         self.write(Method::DELETE, path, body).await
     }
@@ -191,10 +214,10 @@ impl Client {
     pub async fn post_query<T: DeserializeOwned>(
         &self,
         path: &[&str],
-        body: &impl Serialize,
+        body: &(impl Serialize + Sync),
         timeout: Duration,
     ) -> Result<T, ClientError> {
-        self.send_with_timeout(timeout, |endpoint| endpoint.request(Method::POST, path).json(body)).await
+        self.send_with_timeout(timeout, &|endpoint| endpoint.request(Method::POST, path).json(body)).await
     }
 
     #[doc(hidden)]
@@ -202,7 +225,7 @@ impl Client {
     pub async fn ask<T: DeserializeOwned>(
         &self,
         path: &[&str],
-        body: &impl Serialize,
+        body: &(impl Serialize + Sync),
         timeout: Duration,
     ) -> Result<T, ClientError> {
         self.post_query(path, body, timeout).await
@@ -213,14 +236,14 @@ impl Client {
     pub async fn post_once<T: DeserializeOwned>(
         &self,
         path: &[&str],
-        body: &impl Serialize,
+        body: &(impl Serialize + Sync),
         timeout: Duration,
     ) -> Result<T, ClientError> {
         if self.dry_run {
             return self.send_dry_run(Method::POST, path, body).await;
         }
         let request = |endpoint: &Endpoint| endpoint.request(Method::POST, path).json(body).timeout(timeout);
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         body_of(endpoint, response).await
     }
 
@@ -228,7 +251,7 @@ impl Client {
         &self,
         method: Method,
         path: &[&str],
-        body: &impl Serialize,
+        body: &(impl Serialize + Sync),
     ) -> Result<T, ClientError> {
         self.write_with_timeout(method, path, body, REQUEST_TIMEOUT).await
     }
@@ -237,7 +260,7 @@ impl Client {
         &self,
         method: Method,
         path: &[&str],
-        body: &impl Serialize,
+        body: &(impl Serialize + Sync),
         timeout: Duration,
     ) -> Result<T, ClientError> {
         if self.dry_run {
@@ -247,11 +270,11 @@ impl Client {
         let request = |endpoint: &Endpoint| {
             endpoint.request(method.clone(), path).header(IDEMPOTENCY_KEY_HEADER, &key).json(body)
         };
-        self.send_with_timeout(timeout, request).await
+        self.send_with_timeout(timeout, &request).await
     }
 
     /// Sends a POST as a dry run, whatever the mode of this client. `Ok` if the request would succeed.
-    pub async fn check_post(&self, path: &[&str], body: &impl Serialize) -> Result<(), ClientError> {
+    pub async fn check_post(&self, path: &[&str], body: &(impl Serialize + Sync)) -> Result<(), ClientError> {
         match self.send_dry_run(Method::POST, path, body).await {
             Err(ClientError::Tried(_)) => Ok(()),
             other => other,
@@ -260,23 +283,25 @@ impl Client {
 
     /// Sends a write as a dry run. The flag is in the body, so a host that does not support it rejects the write
     /// instead of executing it.
-    async fn send_dry_run<T>(&self, method: Method, path: &[&str], body: &impl Serialize) -> Result<T, ClientError> {
+    async fn send_dry_run<T>(
+        &self,
+        method: Method,
+        path: &[&str],
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, ClientError> {
         let mut fields = match serde_json::to_value(body) {
             Ok(Value::Object(fields)) => fields,
             _ => Map::new(),
         };
         fields.insert(DRY_RUN.to_owned(), true.into());
         let request = |endpoint: &Endpoint| endpoint.request(method.clone(), path).json(&fields);
-        let response: WriteResponse = self.send_with_retry(request).await?;
+        let response: WriteResponse = self.send_with_retry(&request).await?;
         Err(ClientError::Tried(Box::new(response)))
     }
 
     /// Retries until the result is final. Every request is safe to repeat: reads have no effect, and writes have an
     /// idempotency key.
-    async fn send_with_retry<T: DeserializeOwned>(
-        &self,
-        request: impl Fn(&Endpoint) -> RequestBuilder,
-    ) -> Result<T, ClientError> {
+    async fn send_with_retry<T: DeserializeOwned>(&self, request: BuildRequest<'_>) -> Result<T, ClientError> {
         self.send_with_timeout(REQUEST_TIMEOUT, request).await
     }
 
@@ -284,17 +309,26 @@ impl Client {
     async fn send_with_timeout<T: DeserializeOwned>(
         &self,
         timeout: Duration,
-        request: impl Fn(&Endpoint) -> RequestBuilder,
+        request: BuildRequest<'_>,
     ) -> Result<T, ClientError> {
+        let (endpoint, body) = self.fetch_with_retries(timeout, request).await?;
+        decode(endpoint, &body)
+    }
+
+    async fn fetch_with_retries(
+        &self,
+        timeout: Duration,
+        request: BuildRequest<'_>,
+    ) -> Result<(&Endpoint, Vec<u8>), ClientError> {
         with_retries(|| async {
-            let (endpoint, response) = self.send(|endpoint| request(endpoint).timeout(timeout)).await?;
-            body_of(endpoint, response).await
+            let (endpoint, response) = self.send(&|endpoint| request(endpoint).timeout(timeout)).await?;
+            Ok((endpoint, bounded_body(endpoint, response).await?))
         })
         .await
     }
 
     /// Sends to the first endpoint that accepts a connection and is not busy. An error response becomes an error.
-    async fn send(&self, request: impl Fn(&Endpoint) -> RequestBuilder) -> Result<(&Endpoint, Response), ClientError> {
+    async fn send(&self, request: BuildRequest<'_>) -> Result<(&Endpoint, Response), ClientError> {
         let mut last = None;
         for endpoint in &self.endpoints {
             match request(endpoint).send().await {
@@ -347,8 +381,11 @@ async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
 }
 
 async fn body_of<T: DeserializeOwned>(endpoint: &Endpoint, response: Response) -> Result<T, ClientError> {
-    let bytes = bounded_body(endpoint, response).await?;
-    serde_json::from_slice(&bytes).map_err(|source| ClientError::NotUnderstood { whom: endpoint.to_string(), source })
+    decode(endpoint, &bounded_body(endpoint, response).await?)
+}
+
+fn decode<T: DeserializeOwned>(endpoint: &Endpoint, body: &[u8]) -> Result<T, ClientError> {
+    serde_json::from_slice(body).map_err(|source| ClientError::NotUnderstood { whom: endpoint.to_string(), source })
 }
 
 async fn bounded_body(endpoint: &Endpoint, mut response: Response) -> Result<Vec<u8>, ClientError> {

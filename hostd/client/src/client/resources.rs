@@ -270,7 +270,12 @@ impl Client {
     }
 
     /// `POST /v1/vms/{vm}/{action}`. A new action needs no method of its own.
-    pub async fn vm_action(&self, vm: &str, action: &str, body: &impl Serialize) -> Result<WriteResponse, ClientError> {
+    pub async fn vm_action(
+        &self,
+        vm: &str,
+        action: &str,
+        body: &(impl Serialize + Sync),
+    ) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "vms", vm, action], body).await
     }
 

@@ -29,7 +29,7 @@ impl Client {
         body[DRY_RUN] = self.dry_run.into();
         let request =
             |it: &Endpoint| it.request(Method::POST, &["v1", "storage-imports"]).json(&body).timeout(STORAGE_TIMEOUT);
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         body_of(endpoint, response).await
     }
 
@@ -42,10 +42,10 @@ impl Client {
     pub async fn get_from_repository<T: serde::de::DeserializeOwned>(
         &self,
         path: &[&str],
-        query: &impl serde::Serialize,
+        query: &(impl serde::Serialize + Sync),
     ) -> Result<T, ClientError> {
         let request = |it: &Endpoint| it.request(Method::GET, path).query(query).timeout(STORAGE_TIMEOUT);
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         body_of(endpoint, response).await
     }
 
@@ -62,7 +62,7 @@ impl Client {
     ) -> Result<BackupDirectory, ClientError> {
         let path = ["v1", "repositories", repository, "backups", backup, "files"];
         let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_TIMEOUT);
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         body_of(endpoint, response).await
     }
 
@@ -74,7 +74,7 @@ impl Client {
         query: &BackupFileQuery,
     ) -> Result<(u64, bool, impl Stream<Item = Result<Bytes, ClientError>>), ClientError> {
         let path = ["v1", "repositories", repository, "backups", backup, "file-content"];
-        let (endpoint, response) = self.send(|it| it.request(Method::GET, &path).query(query)).await?;
+        let (endpoint, response) = self.send(&|it| it.request(Method::GET, &path).query(query)).await?;
         let is_archive = response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == TAR);
         let bytes = response.content_length().unwrap_or(0);
         Ok((bytes, is_archive, response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error))))
@@ -99,7 +99,7 @@ impl Client {
         &self,
         disk: &str,
         range: Range<u64>,
-        body: impl Fn() -> Body,
+        body: impl Fn() -> Body + Sync,
     ) -> Result<UploadView, ClientError> {
         self.put_range(&["v1", "disks", disk, "content"], range.clone(), range.end, body).await
     }
@@ -110,7 +110,7 @@ impl Client {
         disk: &str,
         range: Range<u64>,
         total_bytes: u64,
-        body: impl Fn() -> Body,
+        body: impl Fn() -> Body + Sync,
     ) -> Result<UploadView, ClientError> {
         self.put_range(&["v1", "disks", disk, "frames"], range, total_bytes, body).await
     }
@@ -119,7 +119,7 @@ impl Client {
         let request = |it: &Endpoint| {
             it.request(Method::GET, &["v1", "disks", disk, "upload-checksum"]).query(&range).timeout(STORAGE_TIMEOUT)
         };
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         body_of(endpoint, response).await
     }
 
@@ -128,14 +128,14 @@ impl Client {
         let (job, parts) = (job.to_string(), frames.iter().cloned().flat_map(Frame::encode).collect::<Vec<_>>());
         let body = || Body::wrap_stream(futures::stream::iter(parts.clone().into_iter().map(Ok::<_, std::io::Error>)));
         let path = ["v1", "disks", disk, "overwrites", &job, "frames"];
-        self.send(|it| it.request(Method::PUT, &path).body(body()).timeout(STORAGE_TIMEOUT)).await.map(drop)
+        self.send(&|it| it.request(Method::PUT, &path).body(body()).timeout(STORAGE_TIMEOUT)).await.map(drop)
     }
 
     /// The SHA-256 of at most [`RangeList::MAX_RANGES`] ascending ranges, as a host reads them from the storage.
     pub async fn ranges_checksum(&self, disk: &str, ranges: &[Range<u64>]) -> Result<String, ClientError> {
         let ranges = ranges.iter().map(|it| DiskRange { start: it.start, length: it.end - it.start }).collect();
         let (path, body) = (["v1", "disks", disk, "checksums"], RangeList { ranges });
-        let (endpoint, response) = self.send(|it| it.request(Method::POST, &path).json(&body)).await?;
+        let (endpoint, response) = self.send(&|it| it.request(Method::POST, &path).json(&body)).await?;
         body_of(endpoint, response).await.map(|it: RangesChecksum| it.sha256)
     }
 
@@ -150,7 +150,7 @@ impl Client {
         let (algorithm, block_size, length) = (Some(algorithm.to_owned()), Some(block_size), Some(length));
         let query = BlockChecksumQuery { snapshot: None, algorithm, block_size, length };
         let request = |it: &Endpoint| it.request(Method::GET, &["v1", "disks", disk, "checksum"]).query(&query);
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         body_of(endpoint, response).await.map(|it: BlockChecksum| it.checksum)
     }
 
@@ -159,11 +159,11 @@ impl Client {
         path: &[&str],
         range: Range<u64>,
         total_bytes: u64,
-        body: impl Fn() -> Body,
+        body: impl Fn() -> Body + Sync,
     ) -> Result<UploadView, ClientError> {
         let range = format!("bytes {}-{}/{total_bytes}", range.start, range.end - 1);
         let request = |it: &Endpoint| it.request(Method::PUT, path).header(header::CONTENT_RANGE, &range).body(body());
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         body_of(endpoint, response).await
     }
 
@@ -171,7 +171,7 @@ impl Client {
         let request = |it: &Endpoint| {
             it.request(Method::GET, &["v1", "disks", disk, "extents"]).query(query).timeout(STORAGE_TIMEOUT)
         };
-        let (endpoint, response) = self.send(request).await?;
+        let (endpoint, response) = self.send(&request).await?;
         body_of(endpoint, response).await
     }
 
@@ -208,7 +208,7 @@ impl Client {
         let range = format!("bytes={}-{}", range.start, range.end - 1);
         let request = |it: &Endpoint| it.request(Method::GET, &["v1", "disks", disk, resource]).query(query);
         let (endpoint, response) =
-            self.send(|it| request(it).header(header::RANGE, &range).header(header::IF_MATCH, etag)).await?;
+            self.send(&|it| request(it).header(header::RANGE, &range).header(header::IF_MATCH, etag)).await?;
         Ok(response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error)))
     }
 }

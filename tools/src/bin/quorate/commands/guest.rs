@@ -69,7 +69,7 @@ async fn post<T: DeserializeOwned>(
     context: &Context,
     vm: &str,
     verb: &str,
-    body: &impl Serialize,
+    body: &(impl Serialize + Sync),
 ) -> Result<T, Failure> {
     Ok(context.client.post_once(&["v1", "vms", vm, "agent", verb], body, AGENT_TIMEOUT).await?)
 }

@@ -122,7 +122,7 @@ pub async fn wait(context: &Context, seq: Seq) -> Result<(), Failure> {
 pub(super) async fn post_after_merges<T: DeserializeOwned>(
     context: &Context,
     path: &[&str],
-    body: &impl Serialize,
+    body: &(impl Serialize + Sync),
 ) -> Result<T, Failure> {
     let mut awaited = None;
     loop {

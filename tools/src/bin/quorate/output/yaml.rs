@@ -7,8 +7,13 @@ use serde::Serialize;
 use serde_norway::Value;
 
 pub(super) fn to_string(value: &impl Serialize) -> serde_norway::Result<String> {
+    // Only the conversion is generic, because every type of response instantiates it.
+    value_to_string(serde_norway::to_value(value)?)
+}
+
+fn value_to_string(mut value: Value) -> serde_norway::Result<String> {
     // The serializer has no option to quote a string, so a marker takes the place of each one that needs quotes.
-    let (mut value, mut strings) = (serde_norway::to_value(value)?, Vec::new());
+    let mut strings = Vec::new();
     let marker = format!("quoted{:032x}", rand::random::<u128>());
     replace_ambiguous(&mut value, &marker, &mut strings);
     let text = serde_norway::to_string(&value)?;
