@@ -24,6 +24,9 @@ GLIBC := 2.34
 SYSROOT :=
 # cargo does not notice a change of the sysroot, so each glibc has its own directory.
 PACKAGE_BUILD := $(or $(CARGO_TARGET_DIR),target)$(if $(SYSROOT),/glibc-$(GLIBC))
+VERSION := $(shell sed -n '/^\[workspace.package\]/,/^\[/ s/^version = "\(.*\)"/\1/p' Cargo.toml)
+# The demo uses an installed package of this version. Set this to another directory, or to nothing for a build from source.
+DEMO_PROGRAMS = $(if $(filter $(VERSION),$(shell /usr/bin/hostd --version 2>/dev/null)),/usr/bin)
 SCENARIOS := package(lab) and test(/^scenarios::/)
 TESTS := all()
 # The tests link to optimized libraries (ADR 32).
@@ -34,7 +37,7 @@ IN_PARALLEL := $(MAKE) --jobs 3
 # hostd embeds the portal bundle if it exists. Without Node.js, hostd is built without the portal.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup setup-build dependencies bundle build package demo demo-packages demo-lab demo-images demo-product \
+.PHONY: help setup setup-build dependencies bundle build package demo demo-packages demo-build \
 	demo-run s3-server test test-packages test-build test-run timed-lint test-rotation test-release test-lab test-ovirt \
 	test-fast lint lint-sources semver shows bench storage-model block-model history-model failover-sim fuzz-lock \
 	fuzz-check cargo-fuzz fuzz fuzz-planted clean-lab root
@@ -65,8 +68,8 @@ package: bundle ## The .deb and the .rpm for hosts, with apt and dnf metadata, i
 	hostd/packaging/repository target/package
 
 demo: ## Run a failover demo on three emulated hosts
-	@echo "demo: on two slow cores, the first run compiles for about 25 minutes, and downloads meanwhile."
-	@echo "demo: the emulated hosts then run for about 7 minutes. A later run takes only those."
+	@echo "demo: $(if $(DEMO_PROGRAMS),using the programs in $(DEMO_PROGRAMS); only the lab is compiled,on two cores the first run compiles for about 15 minutes)."
+	@echo "demo: the emulated hosts then run for about 5 minutes. A later run takes only those."
 	@DRY_RUN=1 $(SETUP) build demo
 	@$(SUDO) true # Any password prompt comes before the compiler's output.
 	@$(SETUP) build
@@ -75,20 +78,15 @@ demo: ## Run a failover demo on three emulated hosts
 demo-packages: setup-build
 	@$(PHASE) "install the emulator" $(SETUP) demo
 
-# `--workspace` resolves the features that `make test` has, which therefore reuses every artifact. hostd comes second,
-# because it embeds the portal, and so that the lab can download its images meanwhile.
-demo-lab: dependencies
-	@$(PHASE) "compile the lab, vmm and dwhd" cargo build --workspace --bin lab --bin vmm --bin dwhd \
-		--bin quorate-netd --bin quorate-watchdog
+# `--workspace` resolves the features that `make test` has, which therefore reuses every artifact. One call of cargo
+# keeps both cores busy while `statemachine` compiles.
+demo-build: dependencies $(if $(DEMO_PROGRAMS),,bundle)
+	@$(PHASE) "compile" cargo build --workspace --bin lab \
+		$(if $(DEMO_PROGRAMS),,$(addprefix --bin ,hostd quorate vmm dwhd quorate-netd quorate-watchdog))
 
-demo-images: demo-lab demo-packages
+demo-run: demo-build demo-packages
 	@$(PHASE) "download the guests' images" $(SUDO) $(LAB) fetch
-
-demo-product: demo-lab bundle
-	@$(PHASE) "compile hostd and quorate" cargo build --workspace --bin hostd --bin quorate
-
-demo-run: demo-product demo-images
-	@$(PHASE) "run the demo" $(SUDO) $(LAB) demo
+	@$(PHASE) "run the demo" $(SUDO) env QUORATE_PROGRAMS="$(DEMO_PROGRAMS)" $(LAB) demo
 
 # Without conda-forge the installation fails, and .config/test-filter reports the S3 tests as skipped.
 s3-server:

@@ -17,8 +17,11 @@ use crate::process::ProcessId;
 use crate::state::{LabConfig, LabState, System};
 use crate::{host_devices, image, net};
 
-/// The directory of this binary, where cargo also puts the product's binaries.
-pub fn own_directory() -> Result<PathBuf> {
+/// The directory of the product's binaries: `$QUORATE_PROGRAMS`, or else that of this binary, where cargo puts them.
+pub fn programs_directory() -> Result<PathBuf> {
+    if let Some(directory) = std::env::var_os("QUORATE_PROGRAMS").filter(|it| !it.is_empty()) {
+        return std::path::absolute(directory).context("resolve QUORATE_PROGRAMS");
+    }
     let me = std::env::current_exe().context("find the lab binary")?;
     Ok(me.parent().context("the lab binary has no parent directory")?.to_owned())
 }

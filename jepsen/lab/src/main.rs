@@ -63,7 +63,7 @@ struct Cli {
 enum LabCommand {
     /// Build the host and guest images; a host boots the new image at its next power-on.
     Image {
-        /// Directory with hostd, quorate, vmm and lab [default: the directory of this binary].
+        /// Directory with hostd, quorate and vmm [default: $QUORATE_PROGRAMS, or the directory of this binary].
         #[arg(long)]
         binaries: Option<PathBuf>,
     },
@@ -297,7 +297,7 @@ async fn run_command(dir: LabDir, verb: LabCommand) -> Result<ExitCode> {
     };
     match verb {
         LabCommand::Image { binaries } => {
-            let binaries = binaries.map_or_else(lifecycle::own_directory, Ok)?;
+            let binaries = binaries.map_or_else(lifecycle::programs_directory, Ok)?;
             image::build(&dir, &binaries, System::Small, &mut |line| println!("{line}"))?;
         }
         LabCommand::Fetch => image::fetch(&dir, &mut |line| println!("lab: {line}"))?,
@@ -312,7 +312,7 @@ async fn run_command(dir: LabDir, verb: LabCommand) -> Result<ExitCode> {
                 ignore_flush,
                 netns: format!("quorate-lab-{}", dir.tag()),
             };
-            let binaries = binaries.map_or_else(lifecycle::own_directory, Ok)?;
+            let binaries = binaries.map_or_else(lifecycle::programs_directory, Ok)?;
             lifecycle::up(&dir, config, &binaries, timeout).await?;
         }
         LabCommand::Status { json } => {

@@ -66,8 +66,8 @@ const PARAMETERS: &[(&str, &str)] = &[
     ("softdog", "nowayout=1 soft_margin=10"),
 ];
 
-/// The Quorate binaries on a host. `lab` itself forwards guest consoles there.
-const BINARIES: &[&str] = &["hostd", "quorate", "quorate-netd", "quorate-watchdog", "vmm", "lab"];
+/// The Quorate binaries on a host.
+const BINARIES: &[&str] = &["hostd", "quorate", "quorate-netd", "quorate-watchdog", "vmm"];
 
 /// Guest firmware, copied from this machine.
 const FIRMWARE: &[&str] = &[
@@ -161,8 +161,9 @@ fn base(packages: &Packages, guest: &GuestImage) -> Result<Vec<u8>> {
 fn product(dir: &LabDir, binaries: &Path, on_progress: &mut dyn FnMut(&str)) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     let mut libraries = BTreeSet::new();
-    for name in BINARIES {
-        let binary = binaries.join(name);
+    // `lab` itself forwards guest consoles on a host, and is in no package.
+    let lab = ("lab", std::env::current_exe().context("find the lab binary")?);
+    for (name, binary) in BINARIES.iter().map(|name| (*name, binaries.join(name))).chain([lab]) {
         if !binary.exists() {
             on_progress(&format!(
                 "{} not found; omitting it from the image (build it with `cargo build`)",

@@ -1,4 +1,7 @@
 //! `lab demo`: forms a cluster with two guests on its network, then powers off the leader while it runs the HA guest.
+//!
+//! It fails unless everything in the column PROMISE holds. The times have no targets here, because emulation dominates
+//! them; the scenarios `join` and `host-loss` compare them with those for physical hosts.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +29,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.hosts_are_watched().await?;
     let joins = stage.form_cluster().await?;
     for (took, host) in joins.iter().zip(2..) {
-        table.seconds_within(&format!("join of host{host}"), *took, 5.0);
+        table.seconds(&format!("join of host{host}"), *took);
     }
     stage.quorate(HostId(2), &["status"]).await?;
     stage.quorate(HostId(3), &["host", "list"]).await?;
@@ -104,7 +107,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
             Ok(web1.home(stage, via).await.ok().filter(|home| *home != leader))
         })
         .await?;
-    table.seconds_within("host power-off -> web1 starts elsewhere", lost.elapsed().as_secs_f64(), 40.0);
+    table.seconds("host power-off -> web1 starts elsewhere", lost.elapsed().as_secs_f64());
     let again = web1.boots(stage, home, lost_ns).await?;
     stage.echo = true;
     table.seconds("  -> and its userland is reached", (again.t_ns - lost_ns) as f64 / 1e9);
@@ -128,6 +131,11 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("history: VM placements and leaders");
     Access::of(stage, via).await?.query_history(stage, &others, &[VMS, LEADERS])?;
+
+    web1.reaches(stage, via, "Up", BOOT_LIMIT).await?;
+    let current = web1.home(stage, via).await?;
+    ensure!(current == home, "web1 restarted on {home}, but is on {current} now");
+    table.row("web1 now", format!("Up on {home}"), "Up on a surviving host");
 
     table.print();
     Ok(())

@@ -191,10 +191,11 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
 
 const OOM_SCORE: &str = "cat /proc/$(pidof vmm)/oom_score_adj";
 
-/// Builds the package from the binaries next to this one, without the symbols, which emulated hosts are slow to unpack.
+/// Builds the package from the product's binaries, without the symbols, which emulated hosts are slow to unpack.
 pub fn package(to: &Path) -> Result<PathBuf> {
-    let output =
-        image::run(Command::new(PACKAGER).env("STRIP_OPTION", "--strip-all").arg(lifecycle::own_directory()?).arg(to))?;
+    let output = image::run(
+        Command::new(PACKAGER).env("STRIP_OPTION", "--strip-all").arg(lifecycle::programs_directory()?).arg(to),
+    )?;
     output.lines().last().map(PathBuf::from).context("the packaging script printed no path")
 }
 

@@ -143,8 +143,7 @@ impl Access {
     /// Loads the site's history with `dwhd`, runs the queries, and prints the output.
     pub fn query_history(&self, stage: &Stage, hosts: &[HostId], queries: &[&str]) -> Result<()> {
         let state = LabState::load(&stage.dir)?.context("the lab is up")?;
-        let program =
-            std::env::current_exe().context("find this program")?.with_file_name("dwhd").display().to_string();
+        let program = crate::lifecycle::programs_directory()?.join("dwhd").display().to_string();
         let database = stage.dir.root().join("history.db");
         let _ = std::fs::remove_file(&database);
         let run_dwhd = |words: &[&str]| -> Result<()> {

@@ -148,7 +148,7 @@ impl Stage {
             has_network: Cell::new(false),
         };
         if !options.reuse {
-            lifecycle::up(dir, config, &lifecycle::own_directory()?, FIRST_BOOT_TIMEOUT_S).await?;
+            lifecycle::up(dir, config, &lifecycle::programs_directory()?, FIRST_BOOT_TIMEOUT_S).await?;
         }
         Ok(stage)
     }

@@ -54,7 +54,7 @@ impl VncProxy {
         std::fs::write(&authority, stage.sh(via, "cat /var/lib/quorate/identity/ca.pem").await?)?;
         std::fs::write(&token, stage.sh(via, "quorate token create --purpose admin --ttl 3h").await?)?;
 
-        let quorate = lifecycle::own_directory()?.join("quorate").display().to_string();
+        let quorate = lifecycle::programs_directory()?.join("quorate").display().to_string();
         let server = format!("https://{}:7443", via.address());
         // No window opens where `remote-viewer` is installed.
         let mut screen = Command::from(net::inside(&config.netns, "env"));

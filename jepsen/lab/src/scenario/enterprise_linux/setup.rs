@@ -65,6 +65,6 @@ fn write_disk(stage: &Stage, has_upgrade: bool) -> Result<()> {
 fn build_repository(directory: &Path, time_s: i64) -> Result<()> {
     let mut package = Command::new(PACKAGER);
     package.env("STRIP_OPTION", "--strip-all").env("SOURCE_DATE_EPOCH", time_s.to_string());
-    image::run(package.args(["--format", "all"]).arg(lifecycle::own_directory()?).arg(directory))?;
+    image::run(package.args(["--format", "all"]).arg(lifecycle::programs_directory()?).arg(directory))?;
     image::run(Command::new(Path::new(PACKAGER).with_file_name("repository")).arg(directory)).map(drop)
 }
