@@ -64,7 +64,7 @@ build: dependencies bundle demo-packages ## Build all binaries, and install what
 package: bundle ## The .deb and the .rpm for hosts, with apt and dnf metadata, in target/package
 	@$(SETUP) package
 	$(if $(SYSROOT),hostd/packaging/sysroot/run "$(SYSROOT)") cargo build --release --target-dir "$(PACKAGE_BUILD)" $(PACKAGED) --bins
-	hostd/packaging/package --format all --glibc $(GLIBC) --deb-compression gzip "$(PACKAGE_BUILD)/release" target/package
+	hostd/packaging/package --format all --glibc $(GLIBC) --deb-compression xz "$(PACKAGE_BUILD)/release" target/package
 	hostd/packaging/repository target/package
 
 demo: ## Run a failover demo on three emulated hosts
