@@ -153,6 +153,8 @@ fn spm_grants(state: &State, leader: HostId) -> impl Iterator<Item = Command> {
         let member = |cluster| state.clusters.get(cluster).is_some_and(|it| it.data_center == *data_center);
         let candidates = state.hosts.iter().filter(|(_, host)| member(&host.cluster) && view::may_be_spm(host));
         let candidates = candidates.filter(|(id, _)| state.lacks_storage(**id).is_none());
+        // A host that shuts down would release the role at once.
+        let candidates = candidates.filter(|(id, _)| !state.shutdowns.contains(id));
         let best = candidates.max_by_key(|(id, host)| (**id == leader, host.spm_priority, Reverse(**id)));
         best.map(|(host, _)| Command::SpmGrant { data_center: *data_center, host: *host })
     })

@@ -4,7 +4,9 @@
 //! systemd requests the drain (`quorate-guests.service`, through `quorate host drain`) and waits until no guest is
 //! left. The shutdown is recorded in the log first, so that no guest is placed here and the stopped guests are
 //! restarted later, here or elsewhere. Without a leader, guests are still shut down, because stopping one is always
-//! safe.
+//! safe. A voter that has no guests left stays up while those of other hosts need its vote (`quorum`).
+
+mod quorum;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,18 +21,21 @@ use statemachine::ids::{HostId, VmId};
 use statemachine::rejection::Rejection;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
+use self::quorum::Elapsed;
 use crate::cluster::Cluster;
 use crate::config::{GuestsAtShutdown, Shutdown};
+use crate::lease::clock::Boottime;
 use crate::preflight::{self, UnresponsiveHosts};
-use crate::reconcile::AgentHandle;
+use crate::reconcile::{AgentHandle, GuestView};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Having no leader for this long is taken to mean that the whole site is shutting down.
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for exit reports after the last guest has stopped. The next boot reports any that are missing.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A leader that has lost its quorum is slow to fail a proposal, which must not delay the shutdown of the guests.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of trying to migrate a guest away.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,41 +58,101 @@ fn classify(outcome: &Result<(), ProposeError>) -> Outcome {
     }
 }
 
+/// The timers of a drain.
+struct Progress {
+    started: Instant,
+    /// Set while the log lacks the shutdown of this host.
+    unrecorded_since: Option<Instant>,
+    /// Set while no guest is alive on this host.
+    empty_since: Option<Instant>,
+    shutdown_count: usize,
+    last_shutdown_at: Instant,
+}
+
+impl Progress {
+    fn new(now: Instant) -> Progress {
+        Progress { started: now, unrecorded_since: None, empty_since: None, shutdown_count: 0, last_shutdown_at: now }
+    }
+
+    fn update(&mut self, fold: &Fold, own: HostId, has_guests: bool, now: Instant) {
+        let shutdowns = &fold.state.shutdowns;
+        self.unrecorded_since = (!shutdowns.contains(&own)).then_some(self.unrecorded_since.unwrap_or(now));
+        self.empty_since = (!has_guests).then_some(self.empty_since.unwrap_or(now));
+        if std::mem::replace(&mut self.shutdown_count, shutdowns.len()) < shutdowns.len() {
+            self.last_shutdown_at = now;
+        }
+    }
+}
+
 pub struct Drain {
     cluster: Arc<dyn Cluster>,
     agent: Arc<AgentHandle>,
     policy: Shutdown,
-    /// Set from the start of a drain until it is canceled, even after it has finished.
-    begun: Mutex<Option<CancellationToken>>,
+    created: Instant,
+    /// Set from the start of a drain until it is canceled, even after the last guest has left.
+    progress: Mutex<Option<Progress>>,
 }
 
 impl Drain {
     pub fn new(cluster: Arc<dyn Cluster>, agent: Arc<AgentHandle>, policy: Shutdown) -> Arc<Drain> {
-        Arc::new(Drain { cluster, agent, policy, begun: Mutex::new(None) })
+        Arc::new(Drain { cluster, agent, policy, created: Instant::now(), progress: Mutex::new(None) })
     }
 
-    /// Starts the drain unless it has already started, and returns the remaining guests.
+    /// Starts the drain unless it has already started, and returns what the shutdown still waits for.
     pub async fn begin(self: &Arc<Self>) -> DrainView {
-        let mut begun = self.begun.lock().await;
-        if begun.as_ref().is_none_or(CancellationToken::is_cancelled) {
+        let mut progress = self.progress.lock().await;
+        let progress = progress.get_or_insert_with(|| {
             tracing::info!("this host is shutting down; draining its guests");
-            let ended = CancellationToken::new();
-            *begun = Some(ended.clone());
             let drain = self.clone();
-            tasks::spawn_job("drain", async move { drain.run(ended).await });
-        }
-        self.view()
+            tasks::spawn_job("drain", async move { drain.run().await });
+            Progress::new(Instant::now())
+        });
+        self.view(progress)
     }
 
-    fn view(&self) -> DrainView {
+    fn view(&self, progress: &mut Progress) -> DrainView {
         let fold = self.cluster.fold();
+        let mut left = self.left(&fold);
+        // A guest whose migration is committed has its permit here before it runs.
+        let is_present = |guest: &GuestView| guest.is_alive() && left.contains(&guest.vm);
+        progress.update(&fold, self.cluster.host(), self.agent.running().iter().any(is_present), Instant::now());
+        // Without a quorum, nothing releases the permits of the guests that have exited.
+        if progress.empty_since.is_some_and(|since| since.elapsed() >= REPORT_TIMEOUT) {
+            left.clear();
+        }
         let going_down = self.agent.going_down();
         let guest = |vm: VmId| DrainedGuest {
             vm,
             name: fold.state.vms.get(&vm).map(|known| known.name.clone()).unwrap_or_default(),
             shuts_down: going_down.contains(&vm),
         };
-        DrainView { guests: self.left(&fold).into_iter().map(guest).collect() }
+        let wait_reason = if left.is_empty() { self.wait_reason(&fold, progress) } else { None };
+        DrainView { guests: left.into_iter().map(guest).collect(), wait_reason }
+    }
+
+    /// Why this host stays up although it has no guests.
+    fn wait_reason(&self, fold: &Fold, progress: &Progress) -> Option<String> {
+        if !self.has_quorum() {
+            return None;
+        }
+        // Until then, a guest may still be placed here, and other voters rely on this one.
+        if progress.unrecorded_since.is_some_and(|since| since.elapsed() < NO_LEADER_TIMEOUT) {
+            return Some("the shutdown of this host is being recorded".to_owned());
+        }
+        let elapsed = Elapsed {
+            since_drain_began: progress.started.elapsed(),
+            since_last_shutdown: progress.last_shutdown_at.elapsed(),
+        };
+        let hosts = quorum::dependent_hosts(&fold.state, &self.cluster.voters(), self.cluster.host(), elapsed);
+        (!hosts.is_empty()).then(|| format!("the guests on {} need this host for the quorum", hosts.join(", ")))
+    }
+
+    /// Judged by this host's lease, because only a majority renews it. A known leader proves nothing.
+    fn has_quorum(&self) -> bool {
+        match self.agent.lease_deadline() {
+            Some(deadline) => Boottime::of(self.cluster.platform().clock.as_ref()) < deadline,
+            None => self.created.elapsed() < NO_LEADER_TIMEOUT,
+        }
     }
 
     /// The VMs that have a live guest or a permit on this host.
@@ -98,34 +163,45 @@ impl Drain {
         fold.state.permits_on(own).map(|(vm, ..)| vm).chain(alive).collect()
     }
 
-    async fn run(&self, ended: CancellationToken) {
+    /// Continues after the last guest has left, because another may still arrive, and the host may be activated again.
+    async fn run(&self) {
         let started = Instant::now();
-        let (mut was_logged, mut leader_seen_at, mut gone) = (false, started, None);
+        let (mut was_logged, mut leader_seen_at) = (false, started);
+        let (mut last_view, mut last_error) = (None, None);
         let mut to_shut_down = BTreeSet::new();
         let mut silent = UnresponsiveHosts::new();
-        loop {
+        while !self.agent.is_stopped() {
             let fold = self.cluster.fold();
             let logged = fold.state.shutdowns.contains(&self.cluster.host());
             if was_logged && !logged {
                 tracing::info!("the host was activated again; drain canceled");
                 self.agent.shut_down(BTreeSet::new());
-                return ended.cancel();
-            }
-            was_logged |= logged;
-            if !was_logged {
-                self.report_shutdown(&fold).await;
-            }
-            let left = self.left(&fold);
-            let alive = self.agent.running().iter().any(|guest| guest.is_under_permit());
-            if !alive && *gone.get_or_insert_with(Instant::now) + REPORT_TIMEOUT <= Instant::now() || left.is_empty() {
-                tracing::info!("no guest is left on this host");
+                *self.progress.lock().await = None;
                 return;
             }
+            if !was_logged && !logged {
+                let error = self.report_shutdown(&fold).await.err();
+                if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+                    tracing::warn!("cannot record the shutdown of this host yet: {error}");
+                }
+                last_error = error;
+            }
+            // Read the state again, or an activation before the next pass would go unnoticed.
+            was_logged |= logged || self.cluster.fold().state.shutdowns.contains(&self.cluster.host());
+            let view = self.progress.lock().await.as_mut().map(|progress| self.view(progress));
+            if let Some(new) = view.as_ref().filter(|new| new.guests.is_empty() && view != last_view) {
+                match &new.wait_reason {
+                    Some(reason) => tracing::info!("no guest is left on this host, but it stays up: {reason}"),
+                    None => tracing::info!("no guest is left on this host"),
+                }
+            }
+            last_view = view;
             let late = started.elapsed() >= Duration::from_secs(self.policy.move_within_s);
             // Use the permits, because a VMM may briefly outlive its permit after its guest has migrated.
             let own = fold.state.permits_on(self.cluster.host()).map(|(vm, ..)| vm).collect::<BTreeSet<_>>();
             for vm in own.difference(&to_shut_down.clone()) {
                 let outcome = match self.policy.guests == GuestsAtShutdown::Move && !late {
+                    true if !self.has_quorum() => Outcome::NoLeader,
                     true => classify(&self.migrate(*vm, &mut silent).await),
                     false => Outcome::ShutsDown("migration is disabled or has timed out".to_owned()),
                 };
@@ -144,11 +220,13 @@ impl Drain {
         }
     }
 
-    async fn report_shutdown(&self, fold: &Fold) {
+    async fn report_shutdown(&self, fold: &Fold) -> Result<(), String> {
         let own = self.cluster.host();
-        let Some(boot) = fold.state.hosts.get(&own).map(|host| host.facts.boot) else { return };
-        if let Err(error) = self.propose(Actor::Host(own), Command::HostShutDown { host: own, boot }).await {
-            tracing::warn!("cannot record the shutdown of this host yet: {error}");
+        let Some(boot) = fold.state.hosts.get(&own).map(|host| host.facts.boot) else { return Ok(()) };
+        let proposal = self.propose(Actor::Host(own), Command::HostShutDown { host: own, boot });
+        match tokio::time::timeout(PROPOSAL_TIMEOUT, proposal).await {
+            Ok(result) => result.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("no response from the leader within {} s", PROPOSAL_TIMEOUT.as_secs())),
         }
     }
 

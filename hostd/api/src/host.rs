@@ -265,8 +265,11 @@ pub struct PowerOrderView {
 /// `POST /v1/drain`: the guests that remain on a host that is shutting down.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct DrainView {
-    /// Empty when the host may shut down.
+    /// The host may shut down when this is empty and `wait_reason` is absent.
     pub guests: Vec<DrainedGuest>,
+    /// Why the host must stay up although it has no guests, such as guests of other hosts that need its vote.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_reason: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

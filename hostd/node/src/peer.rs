@@ -64,6 +64,8 @@ pub mod kind {
     pub const PATH_CHECK: PeerKind = PeerKind(0x020e);
     /// The LLDP neighbors of the receiving host.
     pub const LLDP_NEIGHBORS: PeerKind = PeerKind(0x0220);
+    /// The liveness probes that a guest has passed before it migrates to the receiving host.
+    pub const PASSED_PROBES: PeerKind = PeerKind(0x0230);
     /// The leader is to compare a user's TOTP code.
     pub const TOTP: PeerKind = PeerKind(0x0250);
     /// The caller runs under another address than the log has for it.

@@ -45,6 +45,7 @@ use crate::power::agents::Agents;
 use crate::power::checks::{self, Checks};
 use crate::power::secrets::SecretsHandler;
 use crate::reconcile::preflight::{Preflight, PreflightHandler};
+use crate::reconcile::probe_handover::PassedProbesHandler;
 use crate::reconcile::{self, AgentConfig, AgentError, AgentHandle};
 use crate::renewal;
 use crate::renewal::issue::RenewalHandler;
@@ -279,6 +280,7 @@ fn router(
         .route(kind::MAY_RUN, Arc::new(PreflightHandler(able.clone())))
         .route(kind::UDP_FLOWS, Arc::new(FlowHandler(networks.clone())))
         .route(kind::CONNECTIONS, Arc::new(ConnectionHandler(networks.clone())))
+        .route(kind::PASSED_PROBES, Arc::new(PassedProbesHandler { vms_dir: config.vms_run_dir() }))
         .route(kind::NETWORK_CHECK, Arc::new(CheckHandler(networks.clone())))
         .route(kind::PATH_CHECK, Arc::new(PathCheckHandler(networks.clone())))
         .route(kind::HOST_NETWORK, Arc::new(HostNetworkHandler::new(config, weak.clone())))

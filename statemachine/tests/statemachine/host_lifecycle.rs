@@ -3,7 +3,7 @@
 use statemachine::command::{Actor, Command, PlacementCommand, PreflightFailure};
 use statemachine::event::FeatureLevelActivated;
 use statemachine::evolve::{At, evolve};
-use statemachine::ids::{HostId, Seq};
+use statemachine::ids::{DataCenterId, HostId, Seq};
 use statemachine::rejection::{Rejection, RejectionClass};
 use statemachine::scheduler::FilterName;
 use statemachine::state::{Desired, ExitReason, MemoryPages, RunStrategy, StopMode, VmSpec};
@@ -69,6 +69,20 @@ fn a_shutdown_that_did_not_happen_ends_by_command() {
     cluster.start("web").expect("it takes guests again");
     let of_another_boot = Command::HostShutDown { host, boot: boot(99) };
     assert_eq!(cluster.submit(Actor::Host(host), host, of_another_boot), Err(Rejection::StaleReport));
+}
+
+#[test]
+fn a_host_that_shuts_down_does_not_get_the_spm_role_back() {
+    let mut cluster = Cluster::of(2);
+    let data_center = DataCenterId(1);
+    let spm = |cluster: &Cluster| cluster.fold.state.data_centers.get(&data_center)?.spm.map(|spm| spm.host);
+    cluster.run_duties();
+    for (host, successor) in [(cluster.host(0), Some(cluster.host(1))), (cluster.host(1), None)] {
+        shut_down(&mut cluster, host);
+        cluster.submit(Actor::Host(host), host, Command::SpmRelease { data_center }).expect("it is the SPM");
+        cluster.run_duties();
+        assert_eq!(spm(&cluster), successor);
+    }
 }
 
 #[test]

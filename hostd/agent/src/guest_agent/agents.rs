@@ -11,11 +11,21 @@ use super::AgentError;
 use super::freeze::FrozenGuard;
 use super::task::{AgentView, GuestAgentHandle};
 
+/// The state of the machine around a guest agent, from the VMM's status.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MachineStatus {
+    pub is_running: bool,
+    pub resets: u64,
+    /// The agent has opened its port since the last reset, and closed it again.
+    pub has_agent_closed: bool,
+}
+
 /// One guest's agent.
 #[derive(Debug, Clone)]
 pub struct Agent {
     pub orders: GuestAgentHandle,
     pub view: watch::Receiver<AgentView>,
+    pub machine: watch::Receiver<MachineStatus>,
     frozen: Arc<Mutex<Option<FrozenGuard>>>,
 }
 
@@ -43,8 +53,15 @@ pub struct Agents(Arc<Mutex<BTreeMap<VmId, (Epoch, Agent)>>>);
 
 impl Agents {
     /// Registers an agent until the returned entry is dropped.
-    pub fn enter(&self, vm: VmId, epoch: Epoch, orders: GuestAgentHandle, view: watch::Receiver<AgentView>) -> Entry {
-        let agent = Agent { orders, view, frozen: Arc::default() };
+    pub fn enter(
+        &self,
+        vm: VmId,
+        epoch: Epoch,
+        orders: GuestAgentHandle,
+        view: watch::Receiver<AgentView>,
+        machine: watch::Receiver<MachineStatus>,
+    ) -> Entry {
+        let agent = Agent { orders, view, machine, frozen: Arc::default() };
         lock(&self.0).insert(vm, (epoch, agent));
         Entry { agents: self.clone(), vm, epoch }
     }

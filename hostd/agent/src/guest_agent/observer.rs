@@ -146,6 +146,13 @@ impl Observer {
         self.timeouts = 0;
     }
 
+    /// Pings an unresponsive agent at once, because its guest was paused.
+    pub fn resumed(&mut self, now: At) {
+        if self.timeouts > 0 {
+            self.postpone(Query::Ping, now);
+        }
+    }
+
     /// The query that is due now.
     pub fn due_query(&self, now: At) -> Option<Query> {
         self.allowed_queries().find(|(_, due)| *due <= now).map(|(query, _)| query)

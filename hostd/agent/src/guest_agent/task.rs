@@ -363,7 +363,11 @@ where
         }
         match order {
             AgentRequest::Shutdown(mode, reply) => reply_with(reply, agent.shutdown(mode).await),
-            AgentRequest::SetTime(reply) => reply_with(reply, agent.set_time(SystemTime::now()).await),
+            AgentRequest::SetTime(reply) => {
+                // This order follows a pause, during which the pings timed out and backed off.
+                self.observer.resumed(self.now());
+                reply_with(reply, agent.set_time(SystemTime::now()).await)
+            }
             AgentRequest::Exec(request, reply) => reply_with(reply, agent.exec(&request).await),
             AgentRequest::ExecStatus(process, reply) => reply_with(reply, agent.exec_status(process).await),
             AgentRequest::Freeze(limit, reply) => self.freeze(agent, limit, reply).await,
@@ -400,6 +404,8 @@ where
             return Ok(());
         }
         self.freeze.begins(self.now(), FREEZE_TIMEOUT, limit);
+        // The guest's services stall long before the response, which liveness probes must know.
+        self.publish();
         match agent.freeze().await {
             Ok(filesystems) => {
                 self.freeze.holds(self.now(), limit);

@@ -352,3 +352,28 @@ async fn a_long_trim_rejects_other_orders_and_fails_no_liveness_probe() {
     let (trimmed, ()) = tokio::join!(orders.trim(), meanwhile);
     assert!(matches!(trimmed, Err(AgentError::Closed)), "{trimmed:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_is_up_as_soon_as_its_guest_resumes_from_a_long_pause() {
+    let mut world = World::new(None);
+    world.facts().await;
+    world.guest().hangs = true;
+    sleep(s(500)).await;
+    assert_eq!(world.ends.view.borrow().health, Health::Silent);
+    world.guest().hangs = false;
+    world.ends.orders.set_time().await.unwrap();
+    let up = world.ends.view.wait_for(|view| view.health == Health::Up);
+    assert!(tokio::time::timeout(s(10), up).await.is_ok(), "the next liveness probe passes");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guest_counts_as_frozen_while_its_freeze_is_in_progress() {
+    let mut world = World::new(None);
+    world.facts().await;
+    world.guest().hangs = true;
+    tokio::select! {
+        biased;
+        _ = world.ends.view.wait_for(|view| view.frozen) => {}
+        result = world.ends.orders.freeze(s(10)) => panic!("the freeze ended first: {:?}", result.err()),
+    }
+}

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use hostd_api::host::DrainView;
 use rand::RngExt;
 use statemachine::command::Command;
 use statemachine::fold::Fold;
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 
 use super::plan::Phase;
 use super::*;
-use crate::config::Shutdown;
+use crate::config::{GuestsAtShutdown, Shutdown};
 use crate::drain::Drain;
 use crate::grants::Grants;
 use crate::grants::lease_manager::Timers;
@@ -374,4 +375,45 @@ async fn a_host_shutdown_stops_its_guests_and_keeps_their_desired_state() {
         assert!(Instant::now() < until, "the drain reports no guests");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+}
+
+async fn until_drained(drain: &Arc<Drain>) {
+    let until = Instant::now() + TIMEOUT;
+    while drain.begin().await != DrainView::default() {
+        assert!(Instant::now() < until, "the drain ends: {:?}", drain.begin().await);
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_drain_ends_without_a_quorum_to_release_the_permits() {
+    let host = Host::new().await;
+    let (web, epoch) = host.start("web", ReleaseClass::Operator);
+    host.until_up(web, epoch).await;
+    host.cluster.has_majority.store(false, Ordering::SeqCst);
+    let agent = host.hostd.as_ref().unwrap().agent.clone();
+    let policy = Shutdown { guests: GuestsAtShutdown::Stop, ..Shutdown::default() };
+    until_drained(&Drain::new(host.cluster.clone(), agent.clone(), policy)).await;
+    assert!(host.journal(web).contains(&"PowerButton".to_owned()));
+    assert!(!agent.running().iter().any(GuestView::is_alive));
+    assert!(of(&host.site.now(), web).unwrap().permit.is_some());
+}
+
+#[tokio::test]
+async fn a_drained_host_that_is_activated_runs_guests_and_drains_again() {
+    let host = Host::new().await;
+    let (web, mut epoch) = host.start("web", ReleaseClass::Operator);
+    let agent = host.hostd.as_ref().unwrap().agent.clone();
+    let drain = Drain::new(host.cluster.clone(), agent.clone(), Shutdown::default());
+    for _ in 0..2 {
+        host.until_up(web, epoch).await;
+        until_drained(&drain).await;
+        assert_eq!(host.until_ended(web, epoch).await.0, ExitReason::GuestPoweredOff);
+        host.site.root(Command::HostActivate { host: host.id() });
+        let mut going_down = agent.going_down.subscribe();
+        let canceled = tokio::time::timeout(TIMEOUT, going_down.wait_for(|guests| guests.is_empty())).await.is_ok();
+        assert!(canceled, "the activation cancels the drain");
+        epoch = Epoch::from(host.site.duty(Command::VmPlace { vm: web }).seq);
+    }
+    host.until_up(web, epoch).await;
 }

@@ -23,7 +23,7 @@ use super::passthrough::PassthroughTasks;
 use super::plan::{GuestExit, VmmCommand};
 use super::run_dir::RunDir;
 use super::vmm_client::{ClientError, VmmClient, raw_stream};
-use crate::guest_agent::agents::{Agents, Entry};
+use crate::guest_agent::agents::{Agents, Entry, MachineStatus};
 use crate::guest_agent::task::{GuestAgentHandle, GuestAgentTask};
 use crate::lease::clock::Boottime;
 use crate::text;
@@ -210,6 +210,7 @@ struct GuestAgentLink {
     open: watch::Sender<bool>,
     facts: mpsc::Receiver<GuestFacts>,
     orders: GuestAgentHandle,
+    machine: watch::Sender<MachineStatus>,
     was_paused: bool,
     _entry: Entry,
 }
@@ -224,11 +225,21 @@ impl GuestAgentLink {
         let (attendant, ends) = GuestAgentTask::new(connect, is_open, None);
         // Not supervised: this task parses guest input, and a guest must not be able to end hostd.
         tokio::spawn(attendant.run());
-        let entry = agents.enter(vm, epoch, ends.orders.clone(), ends.view);
-        GuestAgentLink { open, facts: ends.facts, orders: ends.orders, was_paused: false, _entry: entry }
+        let machine = watch::Sender::new(MachineStatus::default());
+        let entry = agents.enter(vm, epoch, ends.orders.clone(), ends.view, machine.subscribe());
+        GuestAgentLink { open, facts: ends.facts, orders: ends.orders, machine, was_paused: false, _entry: entry }
     }
 
     fn update(&mut self, status: &Status) {
+        let was_open = *self.open.borrow();
+        self.machine.send_modify(|machine| {
+            let has_opened = machine.resets == status.resets && (was_open || machine.has_agent_closed);
+            *machine = MachineStatus {
+                is_running: status.run == RunState::Running && !status.starting,
+                resets: status.resets,
+                has_agent_closed: has_opened && !status.agent_open,
+            };
+        });
         self.open.send_if_modified(|open| std::mem::replace(open, status.agent_open) != status.agent_open);
         let is_paused = matches!(status.run, RunState::Paused { .. });
         if self.was_paused && !is_paused && status.agent_open {

@@ -38,6 +38,8 @@ mod passthrough;
 pub mod plan;
 pub mod preflight;
 mod preflight_slots;
+pub mod probe_handover;
+mod probe_health;
 pub mod probes;
 pub mod reports;
 mod resize;
@@ -78,6 +80,7 @@ use crate::background::TaskDriver;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::guest_agent::agents::{Agent, Agents};
+use crate::lease::clock::Boottime;
 use crate::lease::record::ConfirmedGrant;
 pub use crate::lease::view::GuestView;
 use crate::migration::Dialer;
@@ -123,6 +126,7 @@ pub struct AgentHandle {
     /// For the sizes of stored disks in usage samples.
     pub(crate) stored: Resolver,
     going_down: watch::Sender<Arc<BTreeSet<VmId>>>,
+    grant: watch::Receiver<Option<ConfirmedGrant>>,
     shutdown: CancellationToken,
     task: tokio::sync::Mutex<Option<JoinHandle<()>>>,
 }
@@ -159,8 +163,10 @@ pub async fn start(
         cluster: cluster.clone(),
     };
     let (agents, stored) = (launcher.agents.clone(), launcher.stored.clone());
-    let probes = probes::task(cluster.clone(), agents.clone(), config.networks);
-    let handle = spawn_on(Arc::new(launcher), config.vms_dir, config.stop, cluster, facts, grant, publish).await?;
+    let handle =
+        spawn_on(Arc::new(launcher), config.vms_dir, config.stop, cluster.clone(), facts, grant, publish).await?;
+    let going_down = handle.going_down.subscribe();
+    let probes = probes::task(cluster, agents.clone(), config.networks, handle.vms_dir.clone(), going_down);
     driver.until(&handle.shutdown).spawn(probes);
     driver.until(&handle.shutdown).spawn(vmm_log::task(handle.vms_dir.clone()));
     driver.until(&handle.shutdown).spawn(save_serial_logs);
@@ -202,7 +208,7 @@ pub async fn spawn_on(
         facts,
         processes,
         stop_timers,
-        grant,
+        grant: grant.clone(),
         publish,
         going_down: going_down_rx,
         shutdown: shutdown.clone(),
@@ -216,6 +222,7 @@ pub async fn spawn_on(
         serial_logs: None,
         stored: Default::default(),
         going_down,
+        grant,
         shutdown,
         task,
     })
@@ -274,6 +281,15 @@ impl AgentHandle {
     /// The guests last passed to [`AgentHandle::shut_down`].
     pub fn going_down(&self) -> Arc<BTreeSet<VmId>> {
         self.going_down.borrow().clone()
+    }
+
+    /// The deadline of this host's last grant, which may have passed.
+    pub(crate) fn lease_deadline(&self) -> Option<Boottime> {
+        self.grant.borrow().as_ref().map(|grant| grant.deadline)
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.shutdown.is_cancelled()
     }
 
     /// Stops the agent. Guests keep running.

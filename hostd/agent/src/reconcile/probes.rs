@@ -1,7 +1,8 @@
 //! Liveness probes ([`Probe`]). A guest that has passed its probes and then fails them is reset, through the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,12 +13,15 @@ use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
 use statemachine::command::Command;
 use statemachine::fold::Fold;
-use statemachine::ids::{Epoch, HostId, VmId};
-use statemachine::reasons;
-use statemachine::state::{GuestStatus, Probe};
+use statemachine::ids::{Epoch, VmId};
+use statemachine::state::{Desired, GuestStatus, Probe};
+use statemachine::{evacuation, reasons};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::probe_health::{Health, ProbeRound};
+use super::run_dir::RunDir;
 use crate::background::{self, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::guest_agent::agents::Agents;
@@ -27,43 +31,17 @@ use crate::text;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Consecutive failures that cause a reset.
-const FAILURE_THRESHOLD: u32 = 3;
-/// Time for a guest to boot after a reset. It doubles with each reset that does not help.
-const BOOT_GRACE_PERIOD: Duration = Duration::from_secs(120);
 
-/// The probe state of one guest. It does no I/O, and the caller supplies the time.
-#[derive(Debug, Default)]
-struct Health {
-    /// The guest has passed all of its probes once. Failures count only after that.
-    was_healthy: bool,
-    failures: u32,
-    resets: u32,
-    grace_until: Duration,
-}
-
-impl Health {
-    /// Records a probe result and returns whether to reset the guest.
-    fn record(&mut self, passed: bool, now: Duration) -> bool {
-        if passed {
-            *self = Health { was_healthy: true, ..Health::default() };
-        }
-        if passed || !self.was_healthy || now < self.grace_until {
-            return false;
-        }
-        self.failures += 1;
-        if self.failures < FAILURE_THRESHOLD {
-            return false;
-        }
-        self.failures = 0;
-        self.grace_until = now + BOOT_GRACE_PERIOD * 2_u32.saturating_pow(self.resets.min(8));
-        self.resets += 1;
-        true
-    }
-}
-
-pub(super) fn task(cluster: Arc<dyn Cluster>, agents: Agents, networks: Networks) -> Task {
-    let prober = Prober { cluster, agents, networks, started: Instant::now(), healths: BTreeMap::new() };
+/// `going_down` has the guests that shut down with this host.
+pub(super) fn task(
+    cluster: Arc<dyn Cluster>,
+    agents: Agents,
+    networks: Networks,
+    vms_dir: PathBuf,
+    going_down: watch::Receiver<Arc<BTreeSet<VmId>>>,
+) -> Task {
+    let prober =
+        Prober { cluster, agents, networks, vms_dir, going_down, started: Instant::now(), healths: BTreeMap::new() };
     Task::new("liveness-probes", PROBE_INTERVAL, prober, |prober| prober.pass().boxed()).fixed_rate().real_time()
 }
 
@@ -71,25 +49,37 @@ struct Prober {
     cluster: Arc<dyn Cluster>,
     agents: Agents,
     networks: Networks,
+    vms_dir: PathBuf,
+    going_down: watch::Receiver<Arc<BTreeSet<VmId>>>,
     started: Instant,
-    healths: BTreeMap<(VmId, Epoch), Health>,
+    /// With the probes that the health refers to: a guest need not ever have passed a new probe.
+    healths: BTreeMap<(VmId, Epoch), (Vec<Probe>, Health)>,
 }
 
 impl Prober {
     async fn pass(&mut self) -> PassResult {
         let fold = self.cluster.fold();
-        let guests = probed(&fold, self.cluster.host());
-        // Keep the state while the permit lasts, because a rebooting guest is not probed but has been healthy.
-        let permit = |vm: &VmId| fold.state.vms.get(vm).and_then(|vm| vm.permit);
-        self.healths.retain(|(vm, epoch), _| permit(vm).is_some_and(|permit| permit.epoch == *epoch));
-        let (agents, networks) = (&self.agents, &self.networks);
-        let results = guests.iter().map(|(vm, epoch, probes)| async move {
-            (*vm, *epoch, first_failure(agents, networks, *vm, probes).await)
-        });
+        let guests = self.guests_with_probes(&fold);
+        self.healths.retain(|guest, (probes, _)| guests.get(guest).is_some_and(|current| **current == probes[..]));
+        let prober = &*self;
+        let rounds = guests.iter().map(|((vm, _), probes)| prober.probe(*vm, probes));
+        let rounds = join_all(rounds).await;
         let mut outcome = Ok(Pass::Done);
-        for (vm, epoch, failure) in join_all(results).await {
-            let health = self.healths.entry((vm, epoch)).or_default();
-            if let (true, Some(why)) = (health.record(failure.is_none(), self.started.elapsed()), failure) {
+        for (((vm, epoch), probes), round) in guests.into_iter().zip(rounds) {
+            let Some((round, failure)) = round else {
+                self.healths.entry((vm, epoch)).and_modify(|(_, health)| health.skip());
+                continue;
+            };
+            let run_dir = RunDir::of(&self.vms_dir, vm);
+            let restore = || (probes.to_vec(), Health::new(run_dir.has_passed_probes(probes)));
+            let (_, health) = self.healths.entry((vm, epoch)).or_insert_with(restore);
+            if round.passed
+                && !health.was_healthy()
+                && let Err(error) = run_dir.record_passed_probes(probes)
+            {
+                tracing::warn!(%vm, "the next hostd will not know that the guest has passed its probes: {error}");
+            }
+            if let (true, Some(why)) = (health.record(round, self.started.elapsed()), failure) {
                 tracing::warn!(%vm, "liveness probe failed; resetting the guest: {why}");
                 let command = Command::VmUnwell { vm, epoch, detail: text::detail(&why) };
                 let reported = background::report(self.cluster.as_ref(), "a failed liveness probe", command).await;
@@ -98,25 +88,45 @@ impl Prober {
         }
         outcome
     }
-}
 
-#[doc(hidden)]
-#[deprecated(note = "`reconcile::start` starts the probes")]
-pub async fn keep(cluster: Arc<dyn Cluster>, agents: Agents) {
-    task(cluster, agents, Networks::default()).run().await;
-}
+    fn guests_with_probes<'a>(&self, fold: &'a Fold) -> BTreeMap<(VmId, Epoch), &'a [Probe]> {
+        let state = &fold.state;
+        let with_probes = state.vm_scheduling.iter().filter(|(_, scheduling)| !scheduling.probes.is_empty());
+        let here = with_probes.filter_map(|(vm, scheduling)| {
+            let permit = state.vms.get(vm)?.permit.filter(|permit| permit.host == self.cluster.host())?;
+            Some(((*vm, permit.epoch), &*scheduling.probes))
+        });
+        here.collect()
+    }
 
-/// The guests that are up on this host, with their probes.
-fn probed(fold: &Fold, own: HostId) -> Vec<(VmId, Epoch, &[Probe])> {
-    let state = &fold.state;
-    let with_probes = state.vm_scheduling.iter().filter(|(_, scheduling)| !scheduling.probes.is_empty());
-    let here = with_probes.filter_map(|(id, scheduling)| {
-        let vm = state.vms.get(id)?;
-        let permit = vm.permit.filter(|permit| permit.host == own)?;
-        let is_up = vm.observed.is_some_and(|observed| observed.status == GuestStatus::Up);
-        (is_up && state.moving(*id).is_none()).then(|| (*id, permit.epoch, &*scheduling.probes))
-    });
-    here.collect()
+    /// Returns the round and its first failure, or `None` if the guest is not expected to respond.
+    async fn probe(&self, vm: VmId, probes: &[Probe]) -> Option<(ProbeRound, Option<String>)> {
+        let agent = self.agents.of(vm)?;
+        // The log lacks a pause that began after the quorum was lost.
+        let must_respond = || agent.machine.borrow().is_running && self.is_meant_to_run(vm);
+        if !must_respond() {
+            return None;
+        }
+        let failure = first_failure(&self.agents, &self.networks, vm, probes).await;
+        // Read the state afterwards, because a probe takes seconds to time out.
+        let machine = *agent.machine.borrow();
+        let expects_outage = machine.has_agent_closed || agent.view.borrow().frozen;
+        let round = ProbeRound { passed: failure.is_none(), machine_resets: machine.resets, expects_outage };
+        must_respond().then_some((round, failure))
+    }
+
+    /// Whether the guest is up, and neither migrating nor being stopped. A guest that stops for an evacuation or with
+    /// its host keeps the desired state `Running`.
+    fn is_meant_to_run(&self, vm: VmId) -> bool {
+        let fold = self.cluster.fold();
+        let state = &fold.state;
+        let Some(known) = state.vms.get(&vm) else { return false };
+        let is_stopping = known.desired != Desired::Running
+            || evacuation::is_evicted(state, vm, known)
+            || self.going_down.borrow().contains(&vm);
+        let is_up = known.observed.is_some_and(|observed| observed.status == GuestStatus::Up);
+        is_up && !is_stopping && state.moving(vm).is_none()
+    }
 }
 
 /// The first failed probe and its error.
@@ -163,34 +173,113 @@ async fn http_status(stream: TcpStream, address: SocketAddr, path: &str) -> Resu
 
 #[cfg(test)]
 mod tests {
+    use statemachine::state::{ReleaseClass, VmScheduling};
+    use tokio::net::TcpListener;
+
     use super::*;
+    use crate::guest_agent::agents::{Entry, MachineStatus};
+    use crate::guest_agent::task::GuestAgentTask;
+    use crate::test_site::{Site, TestCluster, spec};
 
-    /// The indexes at which a guest is reset, given its probe results ten seconds apart.
-    fn resets(pattern: &str) -> Vec<usize> {
-        let mut health = Health::default();
-        let results = pattern.chars().enumerate();
-        let now = |index: usize| PROBE_INTERVAL * index as u32;
-        results.filter(|(index, symbol)| health.record(*symbol == '+', now(*index))).map(|(index, _)| index).collect()
+    /// A host with one guest, whose only probe is a TCP port of the test.
+    struct Scenario {
+        site: Arc<Site>,
+        vm: VmId,
+        address: SocketAddr,
+        machine: watch::Sender<MachineStatus>,
+        going_down: watch::Sender<Arc<BTreeSet<VmId>>>,
+        prober: Prober,
+        _entry: Entry,
+        _dir: tempfile::TempDir,
     }
 
-    #[test]
-    fn a_guest_is_reset_only_after_it_stops_responding() {
-        assert!(resets("----------").is_empty(), "it never came up, or has no such service");
-        assert!(resets("-+--+--+--").is_empty(), "fewer than three consecutive failures");
-        assert_eq!(resets("-+---"), [4]);
+    impl Scenario {
+        /// The guest has passed its probe and then stopped responding.
+        async fn failing() -> Scenario {
+            let site = Arc::new(Site::with_hosts(1));
+            let vm = site.define("web", spec(ReleaseClass::Operator));
+            let epoch = site.start(vm, site.hosts[0]);
+            site.status(vm, site.hosts[0], GuestStatus::Up);
+            let dir = tempfile::tempdir().unwrap();
+            RunDir::of(dir.path(), vm).create().unwrap();
+            let machine = watch::Sender::new(MachineStatus { is_running: true, ..MachineStatus::default() });
+            let connect = || std::future::ready(Err::<TcpStream, _>("the guest has no agent"));
+            let (_, channels) = GuestAgentTask::new(connect, watch::channel(false).1, None);
+            let agents = Agents::default();
+            let entry = agents.enter(vm, epoch, channels.orders, channels.view, machine.subscribe());
+            let going_down = watch::Sender::new(Arc::default());
+            let prober = Prober {
+                cluster: TestCluster::of(&site, site.hosts[0]),
+                agents,
+                networks: Networks::default(),
+                vms_dir: dir.path().to_owned(),
+                going_down: going_down.subscribe(),
+                started: Instant::now(),
+                healths: BTreeMap::new(),
+            };
+            let service = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = service.local_addr().unwrap();
+            let mut scenario = Scenario { site, vm, address, machine, going_down, prober, _entry: entry, _dir: dir };
+            scenario.set_probe(Probe::Tcp { address });
+            assert!(!scenario.is_reset_within(10).await);
+            drop(service);
+            scenario
+        }
+
+        fn set_probe(&self, probe: Probe) {
+            let scheduling = VmScheduling { probes: vec![probe], ..VmScheduling::default() };
+            self.site.fold.lock().unwrap().state.vm_scheduling.insert(self.vm, scheduling);
+        }
+
+        async fn is_reset_within(&mut self, seconds: u64) -> bool {
+            for _ in 0..seconds / PROBE_INTERVAL.as_secs() {
+                self.prober.started -= PROBE_INTERVAL;
+                self.prober.pass().await.unwrap();
+            }
+            self.site.now().state.vms.get(&self.vm).unwrap().reset_at.is_some()
+        }
     }
 
-    #[test]
-    fn the_boot_grace_period_doubles() {
-        let silent = format!("+{}", "-".repeat(120));
-        // Two, four and eight minutes, plus three probes each.
-        assert_eq!(resets(&silent), [3, 17, 43, 93]);
-        assert_eq!(resets("+---++---"), [3, 8], "a successful probe resets the backoff");
+    #[tokio::test]
+    async fn a_rebooting_guest_is_reset_only_after_the_grace_period() {
+        let mut scenario = Scenario::failing().await;
+        scenario.machine.send_modify(|machine| machine.has_agent_closed = true);
+        assert!(!scenario.is_reset_within(90).await, "it shuts down");
+        scenario.machine.send_replace(MachineStatus { is_running: true, resets: 1, has_agent_closed: false });
+        assert!(!scenario.is_reset_within(120).await, "it boots");
+        assert!(scenario.is_reset_within(40).await);
+    }
+
+    #[tokio::test]
+    async fn a_guest_that_is_paused_or_stops_with_its_host_is_not_reset() {
+        let mut scenario = Scenario::failing().await;
+        scenario.machine.send_modify(|machine| machine.is_running = false);
+        assert!(!scenario.is_reset_within(200).await);
+        scenario.machine.send_modify(|machine| machine.is_running = true);
+        scenario.going_down.send_replace(Arc::new([scenario.vm].into()));
+        assert!(!scenario.is_reset_within(200).await);
+        scenario.going_down.send_replace(Arc::default());
+        assert!(scenario.is_reset_within(30).await);
+    }
+
+    #[tokio::test]
+    async fn a_new_hostd_resets_a_guest_that_hangs_during_its_reboot() {
+        let mut scenario = Scenario::failing().await;
+        scenario.prober.healths.clear();
+        assert!(!scenario.is_reset_within(120).await);
+        assert!(scenario.is_reset_within(40).await);
+    }
+
+    #[tokio::test]
+    async fn a_new_probe_that_never_passed_resets_no_guest() {
+        let mut scenario = Scenario::failing().await;
+        scenario.set_probe(Probe::Http { address: scenario.address, path: "/".to_owned() });
+        assert!(!scenario.is_reset_within(200).await);
     }
 
     #[tokio::test]
     async fn probes_report_the_result_of_each_kind() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = axum::Router::new().route("/well", axum::routing::get(|| async { "yes" }));
         tokio::spawn(async move { axum::serve(listener, router).await });

@@ -1,7 +1,7 @@
 //! The run directory of one VM on this host, `<run_dir>/vm/<vm>`. It holds `lock`, `config.json`, `vmm.log`,
-//! `no-ignored-disk-errors`, `reservation-<wwid>` for a passthrough disk, and `migration` while a guest is incoming. The
-//! subdirectory `vmm` belongs to the VMM's user and holds `control.sock`, `console.log` and `exit.json`. Root never opens
-//! a file there for writing.
+//! `no-ignored-disk-errors`, `passed-probes`, `incoming-probes`, `reservation-<wwid>` for a passthrough disk, and
+//! `migration` while a guest is incoming. The subdirectory `vmm` belongs to the VMM's user and holds `control.sock`,
+//! `console.log` and `exit.json`. Root never opens a file there for writing.
 //!
 //! The lock file is authoritative for whether the VMM is alive. Its `flock` is taken before the VMM starts and held
 //! until it exits, through an inherited descriptor. The file is therefore never removed while a process may hold it.
@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use rustix::fs::{FlockOperation, flock};
 use statemachine::ids::{MigrationId, VmId};
+use statemachine::state::Probe;
 use thiserror::Error;
 use vmm_control::{ExitReport, OnError, VmmConfig};
 
@@ -167,6 +168,42 @@ impl RunDir {
         remove(&self.no_ignored_errors_file())
     }
 
+    /// The liveness probes that the current guest has passed, so that the next hostd resets it if it hangs.
+    fn passed_probes_file(&self) -> PathBuf {
+        self.path.join("passed-probes")
+    }
+
+    /// The id of a migration or suspension, followed by the probes that its guest had passed before.
+    fn incoming_probes_file(&self) -> PathBuf {
+        self.path.join("incoming-probes")
+    }
+
+    pub(super) fn record_passed_probes(&self, probes: &[Probe]) -> Result<(), RunDirError> {
+        let path = self.passed_probes_file();
+        write(&path, probe_lines(probes).as_bytes()).map_err(failed("write", &path))
+    }
+
+    pub(super) fn passed_probes(&self) -> Option<String> {
+        fs::read_to_string(self.passed_probes_file()).ok()
+    }
+
+    pub(super) fn has_passed_probes(&self, probes: &[Probe]) -> bool {
+        self.passed_probes() == Some(probe_lines(probes))
+    }
+
+    /// Stores the [`Self::passed_probes`] of a guest for the VMM that will receive or resume it.
+    pub(super) fn record_incoming_probes(&self, id: MigrationId, probes: &str) -> Result<(), RunDirError> {
+        let path = self.incoming_probes_file();
+        write(&path, format!("{id}\n{probes}").as_bytes()).map_err(failed("write", &path))
+    }
+
+    pub(super) fn adopt_incoming_probes(&self) -> Result<(), RunDirError> {
+        let text = fs::read_to_string(self.incoming_probes_file()).unwrap_or_default();
+        let Some(probes) = self.incoming().and_then(|id| text.strip_prefix(&format!("{id}\n"))) else { return Ok(()) };
+        let path = self.passed_probes_file();
+        write(&path, probes.as_bytes()).map_err(failed("write", &path))
+    }
+
     /// The migration that the last VMM was started to receive, unless its guest is recorded as running.
     pub fn incoming(&self) -> Option<MigrationId> {
         fs::read_to_string(self.migration_file()).ok()?.trim().parse().ok()
@@ -183,7 +220,7 @@ impl RunDir {
 
     /// Atomically writes the configuration and removes the files of an earlier epoch. Requires the lock.
     pub fn prepare(&self, _lock: &Lock, config: &VmmConfig, incoming: Option<MigrationId>) -> Result<(), RunDirError> {
-        for stale in [self.control_socket(), self.exit_report(), self.migration_file()] {
+        for stale in [self.control_socket(), self.exit_report(), self.migration_file(), self.passed_probes_file()] {
             remove(&stale)?;
         }
         self.remove_reservation_keys()?;
@@ -215,6 +252,7 @@ impl RunDir {
     /// Records that the incoming guest now runs under the permit in `config`.
     pub fn settle(&self, config: &VmmConfig) -> Result<(), RunDirError> {
         self.write_config(config)?;
+        self.adopt_incoming_probes()?;
         remove(&self.migration_file())
     }
 
@@ -235,6 +273,7 @@ impl RunDir {
             remove(&left)?;
         }
         remove(&self.unattend_file())?;
+        remove(&self.passed_probes_file())?;
         remove(&self.no_ignored_errors_file())?;
         match vm_exists {
             true => Ok(()),
@@ -255,6 +294,10 @@ impl RunDir {
     pub fn last_words(&self) -> String {
         self.last_log_line()
     }
+}
+
+fn probe_lines(probes: &[Probe]) -> String {
+    probes.iter().map(Probe::to_string).collect::<Vec<_>>().join("\n")
 }
 
 /// Readable only by root, because a seed contains passwords and other users can traverse the directory.

@@ -23,7 +23,7 @@ use super::launcher::{LaunchError, Launcher};
 use super::marks::MarkError;
 use super::plan::{Device, GuestExit, VmmCommand};
 use super::run_dir::{RunDir, RunDirError};
-use super::{cpu_model, host_inventory, hotplug};
+use super::{cpu_model, host_inventory, hotplug, probe_handover};
 use crate::kernel;
 use crate::migration::source::{self, Transfer};
 
@@ -225,13 +225,21 @@ impl Processes for Launcher {
     }
 
     fn send(&self, transfer: Transfer) -> BoxFuture<'static, Result<(), String>> {
-        let socket = RunDir::of(&self.vms_dir, transfer.vm).control_socket();
-        let dialer = self.dialer.clone();
-        async move { source::send(dialer, &socket, transfer).await.map_err(|error| error.to_string()) }.boxed()
+        let run_dir = RunDir::of(&self.vms_dir, transfer.vm);
+        let (cluster, dialer) = (self.cluster.clone(), self.dialer.clone());
+        async move {
+            probe_handover::send(cluster.as_ref(), &run_dir, &transfer).await;
+            source::send(dialer, &run_dir.control_socket(), transfer).await.map_err(|error| error.to_string())
+        }
+        .boxed()
     }
 
     fn save(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<u64, String>> {
-        let (suspended, socket) = (self.suspended.clone(), RunDir::of(&self.vms_dir, vm).control_socket());
+        let run_dir = RunDir::of(&self.vms_dir, vm);
+        if let Some(Err(error)) = run_dir.passed_probes().map(|it| run_dir.record_incoming_probes(suspension, &it)) {
+            tracing::warn!(%vm, "the guest must pass its liveness probes again after it resumes: {error}");
+        }
+        let (suspended, socket) = (self.suspended.clone(), run_dir.control_socket());
         async move { suspended.save(&socket, vm, suspension).await.map_err(|error| error.to_string()) }.boxed()
     }
 

@@ -186,6 +186,7 @@ pub enum HostCommand {
     /// Evacuate this host before shutdown: its VMs migrate, or shut down and restart
     #[command(
         after_help = "quorate-guests.service runs this at each shutdown and reboot. `quorate host activate` ends the drain.\n\
+             A voter that the quorum needs also waits for the VMs of other hosts that shut down.\n\
              \nExample:\n  \
              quorate host drain && reboot"
     )]

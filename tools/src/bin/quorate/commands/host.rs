@@ -168,13 +168,13 @@ async fn warn_of_quorum(context: &Context, host: &str, has_waited: bool) {
 async fn drain(context: &Context) -> Result<(), Failure> {
     let client = &context.client;
     let poll = || async move {
-        let left = client.drain().await?.guests;
+        let DrainView { guests: left, wait_reason } = client.drain().await?;
         let name = |guest: &DrainedGuest| match guest.shuts_down {
             true => format!("{} is shutting down", guest.name),
             false => format!("{} is migrating", guest.name),
         };
         Ok(match left.is_empty() {
-            true => PollResult::Done(DrainView::default()),
+            true => wait_reason.map_or_else(|| PollResult::Done(DrainView::default()), PollResult::Pending),
             false => PollResult::Pending(left.iter().map(name).collect::<Vec<_>>().join(", ")),
         })
     };
