@@ -3,6 +3,7 @@
 import { takePrefetched } from "./prefetch.ts";
 import { sanitizeJson } from "./sanitize.ts";
 import type { Role } from "./users.ts";
+import { expectedNames, forgetNames, showResponse } from "./shown-names.ts";
 import { Signal } from "./signal.ts";
 import type { Schema } from "./schemas.ts";
 import { withProject } from "./projects/selection.ts";
@@ -40,6 +41,8 @@ export interface WriteRequest {
   method: "POST" | "PUT" | "PATCH" | "DELETE";
   path: string;
   body?: object;
+  /** The name under which the user has selected the object of `path`, if the page may show another one by now. */
+  shownAs?: string;
 }
 
 export type WriteResult = Schema<"WriteAnswer">;
@@ -82,7 +85,9 @@ async function problemOf(response: Response): Promise<Problem> {
 
 export async function read<T>(path: string, signal?: AbortSignal): Promise<T> {
   const response = await call(path, signal ? { signal } : {});
-  return JSON.parse(sanitizeJson(await response.text())) as T;
+  const body = JSON.parse(sanitizeJson(await response.text())) as T;
+  showResponse(path, body);
+  return body;
 }
 
 /** Reads one entity or a list. */
@@ -110,15 +115,23 @@ export function write<T = WriteResult>(writeRequest: WriteRequest): Promise<T> {
   return inFlight(send<T>(writeRequest)).finally(() => (noWrite = new AbortController()));
 }
 
-async function send<T>({ method, path, body = {} }: WriteRequest): Promise<T> {
-  const headers = { ...JSON_BODY, "idempotency-key": crypto.randomUUID() };
+/** "Retry" repeats a request for the objects that the user selected, even if the page has caught up since. */
+const namesOfRequest = new WeakMap<WriteRequest, string>();
+
+async function send<T>(request: WriteRequest): Promise<T> {
+  const { method, path, body = {}, shownAs } = request;
+  const names = namesOfRequest.get(request) ?? expectedNames(path, body, shownAs);
+  namesOfRequest.set(request, names);
+  const headers = { ...JSON_BODY, "idempotency-key": crypto.randomUUID(), ...(names !== "" && { "quorate-expected-names": names }) };
   for (let tries = 0; ; tries += 1) {
     try {
       const response = await call(path, { method, headers, body: JSON.stringify(body) });
       const result = JSON.parse(sanitizeJson(await response.text())) as T & WriteResult;
+      if ("name" in body) forgetNames(names);
       lastWriteSeq.set(result.seq);
       return result;
     } catch (error) {
+      if (error instanceof ApiError && error.code === "renamed") forgetNames(names);
       const wait = RETRY_DELAYS_MS[tries];
       if (!isTransient(error) || wait === undefined) throw error;
       await new Promise((done) => setTimeout(done, wait));
@@ -141,12 +154,12 @@ export async function postJson<T>(path: string, body: object): Promise<T> {
 export const session = {
   get: () => read<Session>("/v1/session"),
   begin: (secret: string) => postJson<Session>("/v1/session", { secret }),
-  signInMethods: () => read<SignInMethods>("/v1/session/ways"),
+  signInMethods: (signal: AbortSignal) => read<SignInMethods>("/v1/session/ways", signal),
   byPassword: (shown: { directory: string; user: string; password: string; code?: string }) =>
     postJson<Session>("/v1/session/password", shown),
   changePassword: (change: { old: string; new: string; code?: string }) =>
     call("/v1/session/password", { method: "PUT", headers: JSON_BODY, body: JSON.stringify(change) }),
-  end: async () => {
-    await call("/v1/session", { method: "DELETE" });
+  end: async (signal: AbortSignal) => {
+    await call("/v1/session", { method: "DELETE", signal });
   },
 };

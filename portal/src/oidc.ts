@@ -20,8 +20,8 @@ export async function redirectToProvider(directory: string): Promise<void> {
   location.assign(url);
 }
 
-/** Completes the sign-in. Returns `null` if this page load is not a redirect from a provider. */
-export function completeRedirect(): Promise<Session> | null {
+/** Returns the request that completes the sign-in, or `null` if this page load is not a redirect from a provider. */
+export function completeRedirect(): (() => Promise<Session>) | null {
   if (location.pathname !== CALLBACK_PATH) return null;
   const callbackParams = new URLSearchParams(location.search);
   const trip = JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "null") as PendingSignIn | null;
@@ -36,9 +36,9 @@ export function completeRedirect(): Promise<Session> | null {
       "directory-failed",
       `directory ${directory}: ${callbackParams.get("error_description") ?? callbackParams.get("error") ?? ""}`,
     );
-  return postJson<Session>("/v1/session/oidc", { directory, verifier, code, redirect_uri: location.origin + CALLBACK_PATH });
+  return () => postJson<Session>("/v1/session/oidc", { directory, verifier, code, redirect_uri: location.origin + CALLBACK_PATH });
 }
 
-function refused(type: string, detail: string): Promise<never> {
-  return Promise.reject(new ApiError({ type, title: "", status: 401, detail }));
+function refused(type: string, detail: string): () => Promise<never> {
+  return () => Promise.reject(new ApiError({ type, title: "", status: 401, detail }));
 }

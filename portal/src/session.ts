@@ -3,6 +3,7 @@
 
 import { ApiError, type Session, session } from "./api.ts";
 import { completeRedirect } from "./oidc.ts";
+import { beginSignOut, completeSignOut, isSignOutPending, onSignOutElsewhere, retrySignOut } from "./sign-out.ts";
 import { Signal, useSignal } from "./signal.ts";
 import { connect, clearSite, streamState } from "./stream.ts";
 import { loadProjects, visibleProjects } from "./projects/projects.ts";
@@ -30,8 +31,14 @@ export async function initSession(): Promise<void> {
   // Remove the secret from the address bar and the history first.
   if (secret !== undefined) history.replaceState(null, "", location.pathname + location.search);
   streamState.subscribe(follow);
-  const attempt = secret === undefined ? completeRedirect() : session.begin(decodeURIComponent(secret));
-  if (attempt) return signIn(attempt);
+  onSignOutElsewhere(leave);
+  if (secret !== undefined) return signIn(() => session.begin(decodeURIComponent(secret)));
+  const redirect = completeRedirect();
+  if (redirect) return signIn(redirect);
+  if (isSignOutPending()) {
+    leave();
+    return;
+  }
   await session
     .get()
     .then(setSignedIn, (error: unknown) => setSignedOut(error instanceof ApiError && error.problem.status === 401 ? null : error));
@@ -55,8 +62,14 @@ function follow(): void {
   clearSite();
 }
 
-export function signIn(attempt: Promise<Session | null>): Promise<void> {
-  return attempt.then((session) => (session ? setSignedIn(session) : setSignedOut(null)), setSignedOut);
+export function signIn(attempt: () => Promise<Session | null>): Promise<void> {
+  const fail = (error: unknown) => {
+    setSignedOut(error);
+    void retrySignOut();
+  };
+  return completeSignOut()
+    .then(attempt)
+    .then((session) => (session ? setSignedIn(session) : setSignedOut(null)), fail);
 }
 
 async function setSignedIn(session: Session): Promise<void> {
@@ -72,13 +85,15 @@ export function setSignedOut(error: unknown): void {
   authState.set({ state: "out", error: error as Error | null });
 }
 
-export async function signOut(): Promise<void> {
-  // The page always clears its state. The host ends the session when it responds, or after 12 hours.
-  const error = await session.end().then(
-    () => null,
-    (error: unknown) => error as Error,
-  );
-  authState.set({ state: "out", error });
+export function signOut(): void {
+  beginSignOut();
+  leave();
+}
+
+/** Clears the page at once, and ends the session as soon as a host responds. */
+function leave(): void {
+  setSignedOut(null);
   clearProject();
   clearSite();
+  void retrySignOut();
 }

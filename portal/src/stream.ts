@@ -6,6 +6,7 @@ import { sanitizeJson } from "./sanitize.ts";
 import { SseParser } from "./sse.ts";
 import { pointInTime, withPointInTime } from "./point-in-time.ts";
 import type { Rows, Synced } from "./rows.ts";
+import { showRows } from "./shown-names.ts";
 import { Signal } from "./signal.ts";
 import { applyChanges, EMPTY, type Site } from "./site.ts";
 
@@ -34,6 +35,7 @@ const RETRY_MAX_MS = 8_000;
 const RENDER_INTERVAL_MS = 100;
 
 export const site = new Signal<Site>(EMPTY);
+site.subscribe(() => showRows(site.value));
 const NOTHING: StreamState = { freshness: "opening", heard: 0, host: "", error: null, connections: 0 };
 export const streamState = new Signal<StreamState>(NOTHING);
 

@@ -709,6 +709,9 @@ events! {
     531 DomainKeyDefined level 13 { domain: DomainId, name: String, definition: crate::storage::DomainKey }
     /// All volumes that the disk gets from now on are encrypted.
     532 DiskEncryptionOrdered level 13 { disk: DiskId }
+
+    /// The token that this batch creates is also limited by the roles of this user, who issued the token that created it.
+    570 TokenIssuerRecorded level 14 { token: TokenId, user: Account }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -777,6 +780,7 @@ impl Event {
             Event::UserDefined(e) => vec![user(&e.user)],
             Event::UserRemoved(e) => vec![user(&e.user)],
             Event::TokenCreatorRecorded(e) => vec![format!("token/{}", e.token), user(&e.user)],
+            Event::TokenIssuerRecorded(e) => vec![format!("token/{}", e.token), user(&e.user)],
             Event::DirectoryEntryChanged(e) => vec![user(&e.user)],
             Event::UserAccessRevoked(e) => vec![user(&e.user)],
             Event::TotpEnabled(e) => vec![user(&e.user)],

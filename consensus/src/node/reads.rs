@@ -110,7 +110,19 @@ impl<R: AsyncRuntime> Inner<R> {
         match self.leadership_now() {
             Leadership::Leading { .. } => self.confirm_leadership().await,
             Leadership::Following { leader: Some(leader) } => {
-                self.request_read_index(leader, self.config.read_timeout()).await
+                // Connections to a leader that lost power stay open, and every write waits for this round.
+                let mut leadership = self.decider.leadership();
+                let is_replaced = |now: &Leadership| match now {
+                    Leadership::Leading { .. } => true,
+                    Leadership::Following { leader: known } => known.is_some_and(|known| known != leader),
+                };
+                tokio::select! {
+                    biased;
+                    seq = self.request_read_index(leader, self.config.read_timeout()) => seq,
+                    _ = leadership.wait_for(is_replaced) => {
+                        Err(ReadError::NotConfirmed { why: "the leader changed".to_owned() })
+                    }
+                }
             }
             Leadership::Following { leader: None } => Err(ReadError::NoLeader),
         }

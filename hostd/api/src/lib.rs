@@ -118,6 +118,13 @@ pub const IDEMPOTENCY_KEY_HEADER: &str = "idempotency-key";
 pub const DRY_RUN: &str = "dry_run";
 /// Header of every response: the seq that the responding host had applied.
 pub const APPLIED_SEQ_HEADER: &str = "quorate-applied-seq";
+/// Header of any request: the seq that the host must have applied before it serves the request, or [`LATEST_SEQ`].
+pub const MIN_SEQ_HEADER: &str = "quorate-min-seq";
+/// As the value of [`MIN_SEQ_HEADER`]: every write that was acknowledged before the request arrived.
+pub const LATEST_SEQ: &str = "latest";
+/// Header of a write by ID: the names under which the client knows the objects, as `vms/ID=NAME,disks/ID=NAME` with
+/// percent-encoded names.
+pub const EXPECTED_NAMES_HEADER: &str = "quorate-expected-names";
 /// Value of `Upgrade:` for `GET /v1/vms/{id}/console`; raw bytes in both directions follow.
 pub const CONSOLE_PROTOCOL: &str = "quorate-console";
 /// Values of `Upgrade:` for the graphical (VNC) console and for a screenshot.

@@ -63,6 +63,8 @@ pub enum Code {
     Busy,
     /// `min_seq` or a read barrier was not reached in time.
     NotCaughtUp,
+    /// An object of a write by ID no longer has the name that the client expects.
+    Renamed,
     /// The host that must serve the request is unreachable.
     HostUnreachable,
     /// The VM is not running, so it has no console.
@@ -117,6 +119,7 @@ impl Code {
             Code::Retry => ("retry", 503, "Retry the request"),
             Code::Busy => ("busy", 503, "The cluster is busy"),
             Code::NotCaughtUp => ("not-caught-up", 504, "This host is behind"),
+            Code::Renamed => ("renamed", 409, "The object was renamed"),
             Code::HostUnreachable => ("host-unreachable", 502, "Host unreachable"),
             Code::NotRunning => ("not-running", 409, "The VM is not running"),
             Code::GuestRefused => ("guest-refused", 502, "Guest agent request failed"),

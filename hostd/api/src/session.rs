@@ -14,6 +14,9 @@ use crate::token_text::tidied;
 /// Because of the `__Host-` prefix, a browser accepts this cookie only from the host itself over TLS, and sends it
 /// nowhere else.
 pub const SESSION_COOKIE: &str = "__Host-quorate";
+/// Set by the portal from the start of a sign-out until a host confirms it, because a script cannot delete
+/// [`SESSION_COOKIE`]. A request with both cookies can only sign out.
+pub const SIGN_OUT_COOKIE: &str = "__Host-quorate-sign-out";
 /// Prefix of the secret in a sign-in link. Browsers do not send the URL fragment, so the secret appears in no log.
 pub const LINK_FRAGMENT: &str = "signin=";
 

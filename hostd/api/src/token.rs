@@ -68,6 +68,20 @@ pub struct TokenDetails {
     /// The user who created it, directly or with another token. It is revoked when that user is disabled or removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_by: Option<Account>,
+    /// Set for a valid token that has fewer rights than its purpose or its user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limited: Option<TokenLimit>,
+}
+
+/// A token never exceeds the current roles of the users who created it, directly or with another token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TokenLimit {
+    /// The users who lack some of the token's rights.
+    pub by: Vec<Account>,
+    /// The purpose with which the token acts. `null` if it is rejected. With `user`, it has the roles that its user and
+    /// those users have in common.
+    #[schema(value_type = Option<String>)]
+    pub to: Option<TokenPurpose>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -110,11 +124,21 @@ impl TokenView {
     }
 }
 
+impl TokenLimit {
+    fn of(state: &State, id: TokenId) -> Option<TokenLimit> {
+        let by: Vec<Account> = state.limiting_issuers(id).into_iter().cloned().collect();
+        (!by.is_empty()).then(|| TokenLimit { by, to: state.effective_purpose(id) })
+    }
+}
+
 impl TokenDetails {
     /// `now_ms` is as for [`TokenView::all`].
     pub fn all(state: &State, now_ms: u64) -> Vec<TokenDetails> {
-        let details =
-            |token: TokenView| TokenDetails { created_by: state.token_creators.get(&token.id).cloned(), token };
+        let details = |token: TokenView| TokenDetails {
+            created_by: state.token_creators.get(&token.id).cloned(),
+            limited: if token.status == TokenState::Valid { TokenLimit::of(state, token.id) } else { None },
+            token,
+        };
         TokenView::all(state, now_ms).into_iter().map(details).collect()
     }
 }

@@ -50,6 +50,7 @@ pub enum Caller {
     Root,
     Token {
         id: TokenId,
+        /// Lower than the token's own purpose if its creator has lost a role.
         purpose: TokenPurpose,
     },
     /// A user, authenticated by one of their tokens, with their role on the scope of the request.
@@ -160,7 +161,7 @@ fn check_session(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, 
     let Some((id, token)) = session else { return Err(AuthError::SignedOut { why: "it is unknown to this site" }) };
     match token.fault(now_ms) {
         None if state.is_witness_session(id) => Err(AuthError::SignedOut { why: "it was created on a witness" }),
-        None => Ok(Caller::of_token(state, id, token.purpose)),
+        None => Caller::of_token(state, id),
         Some(TokenFault::Expired) => Err(AuthError::SignedOut {
             why: "it is older than 12 hours, or the credential used to sign in has expired",
         }),
@@ -184,17 +185,18 @@ pub fn check_token(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller
         (_, TokenPurpose::Join) => Err(AuthError::Token { why: "it is a join token, which only admits a host" }),
         (Some(TokenFault::Used), _) => Err(AuthError::Token { why: "it was already used" }),
         (Some(_), _) => Err(AuthError::Token { why: "it has expired" }),
-        (None, purpose) => Ok(Caller::of_token(state, id, purpose)),
+        (None, _) => Caller::of_token(state, id),
     }
 }
 
 impl Caller {
-    fn of_token(state: &State, id: TokenId, purpose: TokenPurpose) -> Caller {
-        match purpose {
-            TokenPurpose::User => {
-                Caller::User { token: id, scope: Scope::Site, role: None, permissions: &[] }.on(state, Scope::Site)
+    fn of_token(state: &State, id: TokenId) -> Result<Caller, AuthError> {
+        match state.effective_purpose(id) {
+            None => Err(AuthError::Token { why: "the user who created it no longer has a role on the site" }),
+            Some(TokenPurpose::User) => {
+                Ok(Caller::User { token: id, scope: Scope::Site, role: None, permissions: &[] }.on(state, Scope::Site))
             }
-            _ => Caller::Token { id, purpose },
+            Some(purpose) => Ok(Caller::Token { id, purpose }),
         }
     }
 
@@ -256,13 +258,14 @@ impl Caller {
             Caller::Token { id, .. } | Caller::User { token: id, .. } if is_invalid(id) => {
                 Err(AuthError::Token { why: "it was revoked or has expired" })
             }
+            Caller::Token { id, .. } => Caller::of_token(state, id),
             Caller::User { scope, .. } => Ok(self.on(state, scope)),
             // This host may have applied the join of the witness only after the request began.
             Caller::Host(host) if state.is_vote_only(host) => Err(AuthError::HostMayNot),
             Caller::Host(host) => {
                 state.removed_hosts.get(&host).map_or(Ok(self), |at| Err(AuthError::Removed { host, at: *at }))
             }
-            Caller::Root | Caller::Token { .. } | Caller::Anonymous => Ok(self),
+            Caller::Root | Caller::Anonymous => Ok(self),
         }
     }
 

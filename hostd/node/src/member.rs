@@ -299,6 +299,26 @@ impl Member {
         Ok(self.fold())
     }
 
+    /// The linearizable read that precedes a write. Like the write itself, it waits for an election, and its failure
+    /// counts as a failed proposal.
+    pub async fn read_before_write(&self) -> Result<Arc<Fold>, Problem> {
+        self.reject_if_removed()?;
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        let error = loop {
+            match self.node.read_index().await {
+                Ok(_) => return Ok(self.fold()),
+                Err(error) if Instant::now() + WRITE_RETRY_DELAY >= deadline => break error,
+                Err(_) => tokio::time::sleep(WRITE_RETRY_DELAY).await,
+            }
+        };
+        let (outcome, problem) = match error {
+            ReadError::NoLeader => ("no_leader", problem_of_proposal(ProposeError::NoLeader)),
+            error => ("retry", Problem::new(Code::Retry, error.to_string())),
+        };
+        self.metrics.raft_proposals.with_label_values(&[outcome]).inc();
+        Err(problem)
+    }
+
     /// Waits until this host has applied `seq`.
     pub async fn catch_up(&self, seq: Seq) -> Result<Arc<Fold>, Problem> {
         self.node.wait_applied(seq, CATCH_UP_TIMEOUT).await.map_err(problem_of_read)

@@ -24,6 +24,7 @@ use super::audit::AuditContext;
 use super::{Server, images, text, vnc};
 use crate::auth::{Peer, PresentedCredentials, client_address};
 use crate::operations::access::RequestScope;
+use crate::operations::freshness::CaughtUp;
 use crate::operations::{Requester, console};
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
@@ -119,6 +120,7 @@ impl Client {
     }
 
     pub(super) fn requester(&self, scope: RequestScope<'_>) -> Result<Requester, Problem> {
+        let scope = RequestScope { caught_up: self.is_current.then_some(CaughtUp), ..scope };
         token_requester(&self.server, self.peer, &self.token, scope)
     }
 
@@ -135,6 +137,7 @@ impl Client {
     pub(super) fn request(&self, method: &str, path: &str) -> Builder {
         let request = Builder::new().method(method).uri(format!("/v1/{path}")).extension(self.peer);
         let request = request.extension(self.admitted.clone());
+        let request = if self.is_current { request.extension(CaughtUp) } else { request };
         let request = self.forwarded_for.iter().fold(request, |request, line| request.header(FORWARDED_FOR, line));
         request.header(header::AUTHORIZATION, format!("Bearer {}", self.token.expose()))
     }

@@ -29,7 +29,7 @@ type Viewer = AdmittedSocket<TcpStream>;
 
 /// The scope of `/v1/vms/{vm}/screen`.
 pub(super) fn scope(vm: &str) -> RequestScope<'_> {
-    RequestScope { vm: Some(vm), is_historical: false, permissions: &[Permission::VmConsole] }
+    RequestScope { vm: Some(vm), permissions: &[Permission::VmConsole], ..RequestScope::default() }
 }
 
 /// Never returns.

@@ -15,8 +15,12 @@ import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { type Role, ROLES, type UserView } from "../users.ts";
 
-/** The schema has no `created_by`, and types `purpose` as any string. */
-type TokenView = Schema<"TokenView"> & { purpose: Role | "join" | "user"; created_by?: string };
+/** The schema has no `created_by` or `limited`, and types `purpose` as any string. */
+type TokenView = Schema<"TokenView"> & {
+  purpose: Role | "join" | "user";
+  created_by?: string;
+  limited?: { by: string[]; to: Role | "user" | null };
+};
 
 const DAY_MS = 86_400_000;
 const LIFETIME_DAYS = [1, 7, 30, 90, 365, 1095];
@@ -30,6 +34,12 @@ export function Tokens() {
   const nameOf = ({ id, signed_in_by }: TokenView) => (signed_in_by === undefined ? texts.token(id) : texts.session(id));
   const rightsOf = ({ purpose, user }: TokenView) =>
     purpose === "user" ? texts.actsAs(user ?? "") : purpose === "join" ? texts.joinToken : catalog.users.roleNames[purpose];
+  const statusOf = ({ status, limited }: TokenView) => {
+    if (!limited) return [status === "valid" ? "good" : "idle", texts.statuses[status]] as const;
+    const { by, to } = limited;
+    const text = to === null ? texts.suspended : to === "user" ? texts.limited : texts.limitedTo(catalog.users.roleNames[to]);
+    return ["warning", `${text}: ${texts.lacksRights(by.join(", "))}`] as const;
+  };
   return (
     <TableSection<TokenView>
       id="tokens"
@@ -44,7 +54,7 @@ export function Tokens() {
         { title: catalog.columns.name, value: nameOf, noWrap: true },
         { title: catalog.metadata.description, value: (it) => it.note },
         { title: catalog.users.role, value: rightsOf, filter: true },
-        showsAll && statusColumn(catalog.columns.status, (it) => [it.status === "valid" ? "good" : "idle", texts.statuses[it.status]]),
+        (showsAll || tokens?.some((it) => it.limited) === true) && statusColumn(catalog.columns.status, statusOf),
         { title: texts.expires, value: (it) => it.expires, format: "time" },
         { title: texts.createdBy, value: (it) => it.created_by },
       ]}

@@ -27,7 +27,7 @@ export function useVmBulkActions(): (BulkAction<VmRow> | false)[] {
   const action = (text: string, request: (vm: string) => WriteRequest): BulkAction<VmRow> => ({
     text,
     title: (count) => catalog.actions.bulkTitle(text, count),
-    run: ({ id }) => write(request(id)),
+    run: ({ id, name }) => write({ ...request(id), shownAs: name }),
     reset: () => setDraft(EMPTY),
   });
   const verb = (name: VmAction) => ({

@@ -3,6 +3,7 @@
 
 import { item, type Problem, ApiError } from "../api.ts";
 import type { VmStatus } from "../rows.ts";
+import { onSignOutElsewhere } from "../sign-out.ts";
 import { Signal } from "../signal.ts";
 import type { VmDetails } from "../vms/details.ts";
 
@@ -50,6 +51,8 @@ export class ConsoleConnection {
   }
 
   async run(): Promise<void> {
+    // The connection would stay open until a host has ended the session, and the page would keep the guest's screen.
+    onSignOutElsewhere(() => location.reload());
     for (let tries = 0; this.state.value.is !== "refused"; tries += 1) {
       const runs = await this.poll();
       if (runs === false || (runs && (await this.connect()))) tries = 0;

@@ -173,6 +173,8 @@ export const en = {
 
   // Signing in.
   signIn: "Sign in",
+  signOutDelayed:
+    "You are signed out in this browser. Keep this page open to end the session on the site too, as soon as a host accepts the request.",
   sessionEnded: "Your session has ended.",
   signInHow: "Run as root on a host:",
   signInLink: "Then open the printed link. The link works once and expires after 5 minutes.",

@@ -104,6 +104,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   RecoveryCodesReplaced: ({ text }) => `${text("user")} 사용자의 복구 코드 교체`,
   TokenAssigned: ({ text, nameOf }) => `${text("user")} 사용자에게 ${named(nameOf("token"), "토큰")} 할당`,
   TokenCreatorRecorded: ({ text, nameOf }) => `${named(nameOf("token"), "토큰")} 생성자: ${text("user")}`,
+  TokenIssuerRecorded: ({ text, nameOf }) => `${named(nameOf("token"), "토큰")} 간접 발급자: ${text("user")}`,
   DirectoryEntryChanged: ({ text }) => `${text("user")} 사용자의 디렉터리 항목 갱신: ${text("entry.name")}`,
   UserAccessRevoked: ({ text }) => `${text("user")} 사용자의 세션 및 토큰 폐기${because(text("reason"))}`,
   RequestFailed: ({ request, text }) => (

@@ -123,6 +123,7 @@ export const ko: Catalog = {
   },
 
   signIn: "로그인",
+  signOutDelayed: "이 브라우저에서 로그아웃되었습니다. 이 페이지를 열어 두면 호스트가 요청을 수락하는 즉시 사이트의 세션도 종료됩니다.",
   sessionEnded: "세션이 종료되었습니다.",
   signInHow: "호스트에서 root로 다음 명령을 실행하십시오.",
   signInLink: "그런 다음 출력된 링크를 여십시오. 링크는 5분 동안 한 번만 사용할 수 있습니다.",

@@ -36,6 +36,8 @@ export const problemsInKorean: MessageCatalog = {
   "not-found": (it) => `${it.name} ${noun(it.noun)}: 찾을 수 없습니다.`,
   invalid: ({ field, why }) => `잘못된 값입니다 (${field}: ${why}).`,
   forbidden: ({ why }) => `권한이 없습니다 (${why}).`,
+  renamed: ({ expected, name }) =>
+    `${expected}의 이름이 ${name}(으)로 바뀌어 아무것도 변경하지 않았습니다. 새로 고친 뒤 다시 선택하십시오.`,
   "wrong-password": () => "사용자 이름 또는 암호가 올바르지 않습니다.",
   "code-required": () => "인증 앱의 코드 또는 복구 코드를 입력하십시오.",
   "wrong-code": () => "코드가 올바르지 않거나 만료되었습니다. 현재 코드를 입력하고 기기의 시계를 확인하십시오.",

@@ -1182,6 +1182,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "site-definitions-too-large":
     "사이트의 정의가 한도인 {mib} MiB에 도달했습니다. 쓰지 않는 가상 머신을 삭제하십시오; `quorate vm delete NAME`",
   "text-too-long": "길이가 {length}바이트입니다. 최대 {max}바이트까지 입력할 수 있습니다",
+  "token-exceeds-creator": "토큰을 생성한 사용자에게 필요한 역할이 더 이상 없습니다. 관리자에게 새 토큰을 요청하십시오",
   "token-expired": "폐기되었거나 만료된 토큰입니다",
   "token-join-only": "호스트 가입 전용 토큰입니다",
   "token-of-other-user": "다른 사용자의 토큰입니다",

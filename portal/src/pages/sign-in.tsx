@@ -13,24 +13,65 @@ import { LOCAL } from "../users.ts";
 import { CodeField } from "../two-factor/code-field.tsx";
 import { signIn, setSignedOut } from "../session.ts";
 import { updateSettings, LANGUAGES, settings } from "../settings.ts";
+import { isSignOutDelayed } from "../sign-out.ts";
 import { useSignal } from "../signal.ts";
+import { sleep } from "../stream.ts";
 import { useCatalog } from "../i18n/index.ts";
+
+const METHODS_TIMEOUT_MS = 8_000;
+const METHODS_RETRY_INTERVAL_MS = 2_000;
 
 export function SignIn({ error, hasEnded }: { error: Error | null; hasEnded: boolean }) {
   const catalog = useCatalog();
   const other = useSignal(settings, (it) => (it.language === "en" ? "ko" : "en"));
-  const [ways, setWays] = useState<SignInMethods | null>(null);
-  useEffect(() => void session.signInMethods().then(setWays, () => setWays({ password: [], oidc: [] })), []);
+  const { ways, failure } = useSignInMethods();
+  const isDelayed = useSignal(isSignOutDelayed);
   useEffect(() => {
     document.title = `${catalog.signIn} · Quorate`;
   }, [catalog]);
-  if (!ways) return null;
+  if (!ways && !failure && !isDelayed) return null;
+  const shownError = failure ?? error;
   return (
     <main className="sign-in">
       <Logo />
       <h1>Quorate</h1>
       {hasEnded && <p role="status">{catalog.sessionEnded}</p>}
-      {error && <RequestError error={error} />}
+      {isDelayed && <p role="status">{catalog.signOutDelayed}</p>}
+      {shownError && <RequestError error={shownError} />}
+      {ways && <Methods ways={ways} />}
+      <Button variant="link" isInline lang={other} onClick={() => updateSettings({ language: other })}>
+        {LANGUAGES[other]}
+      </Button>
+    </main>
+  );
+}
+
+/** Repeats the read until a host responds, because the page has no fields without it. */
+function useSignInMethods(): { ways?: SignInMethods; failure?: Error } {
+  const [result, setResult] = useState({});
+  useEffect(() => {
+    const stop = new AbortController();
+    const load = async () => {
+      while (!stop.signal.aborted) {
+        try {
+          setResult({ ways: await session.signInMethods(AbortSignal.timeout(METHODS_TIMEOUT_MS)) });
+          return;
+        } catch (failure) {
+          setResult({ failure });
+          await sleep(METHODS_RETRY_INTERVAL_MS, stop.signal);
+        }
+      }
+    };
+    void load();
+    return () => stop.abort();
+  }, []);
+  return result;
+}
+
+function Methods({ ways }: { ways: SignInMethods }) {
+  const catalog = useCatalog();
+  return (
+    <>
       {ways.password.length > 0 && <ByPassword directories={ways.password} />}
       {ways.oidc.map((name) => (
         <Button
@@ -50,10 +91,7 @@ export function SignIn({ error, hasEnded }: { error: Error | null; hasEnded: boo
           <ByToken />
         </details>
       )}
-      <Button variant="link" isInline lang={other} onClick={() => updateSettings({ language: other })}>
-        {LANGUAGES[other]}
-      </Button>
-    </main>
+    </>
   );
 }
 
@@ -110,7 +148,7 @@ function Attempt({ authenticate, children }: { authenticate: () => Promise<Sessi
     event.preventDefault();
     if (isSubmitting) return;
     setSubmitting(true);
-    void signIn(authenticate()).finally(() => setSubmitting(false));
+    void signIn(authenticate).finally(() => setSubmitting(false));
   };
   return (
     <Form onSubmit={submit}>

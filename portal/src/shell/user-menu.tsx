@@ -77,7 +77,7 @@ export function UserMenu({ session }: { session: Session }) {
             )}
             {session.can_change_password && <DropdownItem onClick={() => setDialog("two-factor")}>{catalog.twoFactor.title}</DropdownItem>}
             {session.can_sign_out ? (
-              <DropdownItem onClick={() => void signOut()}>{catalog.signOut}</DropdownItem>
+              <DropdownItem onClick={signOut}>{catalog.signOut}</DropdownItem>
             ) : (
               <DropdownItem isDisabled description={catalog.cannotSignOut}>
                 {catalog.signOut}

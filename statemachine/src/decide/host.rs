@@ -63,6 +63,10 @@ pub(super) fn join(
     if let Some(fault) = known.fault(context.clock_ms()) {
         return Err(reject(fault));
     }
+    if context.state.effective_purpose(token).is_none() {
+        let why = reasons::TOKEN_EXCEEDS_CREATOR.to_owned();
+        return Err(Rejection::Forbidden { who: format!("token {token}"), why });
+    }
     match candidate.facts.capacity == Capacity::WITNESS {
         true => check_witness(context, candidate)?,
         false => check_candidate(candidate)?,

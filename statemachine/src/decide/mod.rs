@@ -136,6 +136,7 @@ fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
     quota::check(&context, &decided.events)?;
     data_center::check(&context, &decided.events)?;
     storage::record_job_owner(&context, &mut decided.events);
+    users::revoke_limited_tokens(&context, &mut decided.events);
     let activated = decided.events.iter().filter_map(|event| match event {
         Event::FeatureLevelActivated(activated) => Some(activated.level),
         _ => None,

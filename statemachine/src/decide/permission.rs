@@ -177,13 +177,16 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
     };
     match role {
         role if role.satisfies(command.required_role(), context.state) => Ok(()),
+        _ if actor.token().is_some_and(|token| !context.state.limiting_issuers(token).is_empty()) => {
+            Err(forbidden(actor, reasons::TOKEN_EXCEEDS_CREATOR))
+        }
         Role::Viewer => Err(forbidden(actor, reasons::TOKEN_READ_ONLY)),
         Role::Operator => Err(forbidden(actor, reasons::TOKEN_OPERATOR_ONLY)),
         _ => Err(forbidden(actor, reasons::PERMISSION_MISSING)),
     }
 }
 
-/// The purpose of a token, which must be valid and belong to `user` (to no user, if `None`).
+/// The effective purpose of a token, which must be valid and belong to `user` (to no user, if `None`).
 fn purpose(context: &Context<'_>, id: TokenId, user: Option<&Account>) -> Result<TokenPurpose, Rejection> {
     let deny = |why| Err(forbidden(&context.request.actor, why));
     match context.state.tokens.get(&id) {
@@ -192,7 +195,7 @@ fn purpose(context: &Context<'_>, id: TokenId, user: Option<&Account>) -> Result
         Some(_) if context.state.is_witness_session(id) => deny(reasons::TOKEN_EXPIRED),
         Some(token) if token.purpose == TokenPurpose::Join => deny(reasons::TOKEN_JOIN_ONLY),
         Some(_) if context.state.token_users.get(&id) != user => deny(reasons::TOKEN_OF_OTHER_USER),
-        Some(token) => Ok(token.purpose),
+        Some(_) => context.state.effective_purpose(id).map_or_else(|| deny(reasons::TOKEN_EXCEEDS_CREATOR), Ok),
     }
 }
 

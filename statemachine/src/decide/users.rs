@@ -8,7 +8,7 @@ use crate::codec;
 use crate::command::{Actor, AuthProof, UserChange};
 use crate::event::{
     DirectoryDefined, DirectoryFiltersChanged, DirectoryRemoved, Event, GroupMadeCaseSensitive, RoleGranted,
-    RoleRevoked, TokenAssigned, TokenCreatorRecorded, TokenRevoked, UserDefined, UserRemoved,
+    RoleRevoked, TokenAssigned, TokenCreatorRecorded, TokenIssuerRecorded, TokenRevoked, UserDefined, UserRemoved,
 };
 use crate::ids::TokenId;
 use crate::names;
@@ -23,6 +23,8 @@ use crate::state::{
 const ROLES_MAX: usize = 100_000;
 /// The feature level of [`TokenCreatorRecorded`].
 const CREATOR_LEVEL: u32 = 12;
+/// The feature level from which every host limits a token to the roles of its issuers.
+const TOKEN_LIMIT_LEVEL: u32 = 14;
 
 /// Creates or updates a user. A directory user may be configured before their first sign-in.
 pub(super) fn user_set(context: &Context<'_>, name: &Account, change: &UserChange) -> Result<Decided, Rejection> {
@@ -260,33 +262,52 @@ pub(super) fn tokens_of(context: &Context<'_>, name: &Account) -> impl Iterator<
     theirs.filter(|token| context.state.tokens.get(token).is_some_and(|it| it.status == TokenStatus::Valid))
 }
 
-/// Records the user behind the request as the creator of a new token. A token passes its creator on to the tokens that
-/// are created with it; otherwise one more `token create` would escape the revocation.
+/// Records the users behind the request as the issuers of a new token. A token passes its issuers on to the tokens that
+/// are created with it; otherwise one more `token create` would escape their limit and the revocation.
 pub(super) fn with_creator(context: &Context<'_>, token: TokenId, mut decided: Decided) -> Decided {
-    let state = context.state;
+    let (state, used) = (context.state, context.request.actor.token());
     let creator = match &context.request.actor {
         Actor::User { name, .. } => Some(name),
-        actor => actor.token().and_then(|used| match state.sessions.get(&used).map(|session| session.by) {
-            Some(SignedInBy::Token(parent)) => state.token_creators.get(&parent),
-            _ => state.token_creators.get(&used),
-        }),
+        _ => used.and_then(|used| state.creator_of(used)),
     };
     if let Some(user) = creator.filter(|_| context.level() >= CREATOR_LEVEL) {
         decided.events.push(TokenCreatorRecorded { token, user: user.clone() }.into());
     }
+    // Below its feature level, this event has the command rejected, because the token would escape these users' limit.
+    let others = used.into_iter().flat_map(|used| state.issuers_of(used)).filter(|issuer| Some(*issuer) != creator);
+    decided.events.extend(others.map(|user| Event::from(TokenIssuerRecorded { token, user: user.clone() })));
     decided
 }
 
-/// The unrevoked tokens that these users created, and the sessions that signed in with those tokens.
+/// The unrevoked tokens that these users created, directly or not, and the sessions that signed in with those tokens.
 pub(super) fn tokens_created_by(context: &Context<'_>, is_creator: impl Fn(&Account) -> bool) -> BTreeSet<TokenId> {
     let state = context.state;
-    let is_theirs = |token: &TokenId| state.token_creators.get(token).is_some_and(&is_creator);
-    let is_affected = |token: &TokenId| match state.sessions.get(token).map(|session| session.by) {
-        Some(SignedInBy::Token(parent)) => is_theirs(&parent),
-        _ => is_theirs(token),
-    };
     let valid = state.tokens.iter().filter(|(_, token)| token.status == TokenStatus::Valid);
-    valid.map(|(id, _)| *id).filter(is_affected).collect()
+    valid.map(|(id, _)| *id).filter(|token| state.issuers_of(*token).any(&is_creator)).collect()
+}
+
+/// Hosts below [`TOKEN_LIMIT_LEVEL`] do not limit a token to its issuers' roles. While the site may have such hosts, a
+/// change of roles revokes the tokens that exceed the limit.
+pub(super) fn revoke_limited_tokens(context: &Context<'_>, events: &mut Vec<Event>) {
+    let changes_roles = |event: &Event| {
+        matches!(
+            event,
+            Event::RoleGranted(_)
+                | Event::RoleRevoked(_)
+                | Event::UserDefined(_)
+                | Event::CustomRoleDefined(_)
+                | Event::CustomRoleGranted(_)
+                | Event::CustomRoleRevoked(_)
+                | Event::DirectoryRemoved(_)
+        )
+    };
+    if context.level() >= TOKEN_LIMIT_LEVEL || !events.iter().any(changes_roles) {
+        return;
+    }
+    let after = context.state_after(events);
+    let valid = after.tokens.iter().filter(|(_, token)| token.fault(context.clock_ms()).is_none());
+    let limited = valid.map(|(id, _)| *id).filter(|token| !after.limiting_issuers(*token).is_empty());
+    events.extend(limited.map(|token| Event::from(TokenRevoked { token })));
 }
 
 /// `cause`, followed by the revocation of `tokens`.

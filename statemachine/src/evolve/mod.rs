@@ -78,6 +78,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::SiteCertificateChanged(e) => state.site_certificates.insert(e.site, e.certificate.clone()),
         Event::SiteCertificateRemoved(e) => drop(state.site_certificates.remove(&e.site)),
         Event::TokenCreatorRecorded(e) => state.token_creators.insert(e.token, e.user.clone()),
+        Event::TokenIssuerRecorded(e) => users::token_issuer_recorded(state, e),
         Event::DirectoryEntryChanged(e) => state.directory_entries.insert(e.user.clone(), e.entry.clone()),
         // Audit records change no state.
         Event::UserAccessRevoked(_)

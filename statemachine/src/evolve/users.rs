@@ -31,6 +31,12 @@ pub(super) fn pool_removed(state: &mut State, e: &event::PoolRemoved) {
     state.retain_roles(|_, scope| scope != removed);
 }
 
+pub(super) fn token_issuer_recorded(state: &mut State, e: &event::TokenIssuerRecorded) {
+    let mut issuers = state.token_issuers.get(&e.token).cloned().unwrap_or_default();
+    issuers.insert(e.user.clone());
+    state.token_issuers.insert(e.token, issuers);
+}
+
 fn revoke_tokens(state: &mut State, is_gone: impl Fn(&Account) -> bool) {
     for (token, _) in state.token_users.iter().filter(|(_, name)| is_gone(name)) {
         state.tokens.update(token, |token| token.status = TokenStatus::Revoked);

@@ -118,6 +118,8 @@ reasons! {
         "the definitions of this site use {mib} MiB, which is the limit; delete unused VMs with `quorate vm delete \
          NAME`";
     text_too_long(length: Word, max: Word) = "it is {length} bytes long; at most {max} are allowed";
+    TOKEN_EXCEEDS_CREATOR =
+        "the user who created the token no longer has the required role; request a new token from an administrator";
     TOKEN_EXPIRED = "the token is revoked or has expired";
     TOKEN_JOIN_ONLY = "the token can only join a host";
     TOKEN_OF_OTHER_USER = "the token belongs to another user";

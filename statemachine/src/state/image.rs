@@ -457,4 +457,6 @@ maps! {
     DomainKey: domain_keys as "domain_key", DomainId => crate::storage::DomainKey [];
     /// The disks that were ordered as encrypted. Others can be encrypted too. Level 13.
     EncryptedDisk: encrypted_disks as "encrypted_disk", DiskId => () [cascade Disk];
+    /// The users other than its creator who issued the tokens with which a token was created. Level 14.
+    TokenIssuers: token_issuers as "token_issuers", TokenId => BTreeSet<Account> [cascade Token];
 }

@@ -40,6 +40,7 @@ mod session;
 mod site;
 mod site_certificate;
 mod suspension;
+mod token_limit;
 mod totp;
 mod upgrade;
 mod users;

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{Permission, Sealed, State, TokenPurpose};
-use crate::ids::{ClusterId, DataCenterId, DomainId, TokenId, VmId};
+use crate::ids::{ClusterId, DataCenterId, DomainId, VmId};
 use crate::names;
 use crate::project::{OwnedObject, Project, ProjectId};
 use crate::reasons;
@@ -299,7 +299,7 @@ impl Roles {
     }
 
     /// A custom role that has one of `permissions` counts as the built-in role of that permission.
-    fn for_permissions(state: &State, name: &Account, user: &User, permissions: &[Permission]) -> Roles {
+    pub(super) fn for_permissions(state: &State, name: &Account, user: &User, permissions: &[Permission]) -> Roles {
         let groups = user.groups.iter().cloned().map(Principal::Group);
         let mut roles = BTreeMap::new();
         let mut add = |scope: Scope, role: UserRole| {
@@ -335,6 +335,22 @@ impl Roles {
             Scope::Network(key) => (state.owner_scope(&OwnedObject::Network(key)), UserRole::Admin),
         };
         self.0.get(&scope).copied().max(self.on(state, parent).filter(|role| *role >= lowest_inherited))
+    }
+
+    /// Whether these roles are at least those of `other` on every scope.
+    pub(super) fn includes(&self, state: &State, other: &Roles) -> bool {
+        other.0.iter().all(|(scope, role)| self.on(state, *scope) >= Some(*role))
+    }
+
+    /// The lower of both roles on every scope.
+    pub(super) fn limited_to(self, state: &State, limit: &Roles) -> Roles {
+        if limit.includes(state, &self) {
+            return self;
+        }
+        // On any other scope, both inherit their role from one of these.
+        let scopes = self.0.keys().chain(limit.0.keys());
+        let lower = |scope: &Scope| Some((*scope, self.on(state, *scope).min(limit.on(state, *scope))?));
+        Roles(scopes.filter_map(lower).collect())
     }
 
     /// Such a user may add the NICs of that network to security groups.
@@ -384,17 +400,6 @@ impl State {
     pub(crate) fn is_stateless(&self, vm: VmId) -> bool {
         let pool = self.pool_members.get(&vm).and_then(|member| self.pools.get(&member.pool));
         pool.is_some_and(|pool| pool.stateless)
-    }
-
-    /// The roles of the user who owns this token. Empty for tokens without a user.
-    pub fn roles_of(&self, token: TokenId) -> Roles {
-        self.roles_for(token, &[])
-    }
-
-    /// The same for a request that each of `permissions` allows.
-    pub fn roles_for(&self, token: TokenId, permissions: &[Permission]) -> Roles {
-        let roles = |name| Some(Roles::for_permissions(self, name, self.users.get(name)?, permissions));
-        self.token_users.get(&token).and_then(roles).unwrap_or_default()
     }
 
     /// The scopes and names of the principal's custom roles.

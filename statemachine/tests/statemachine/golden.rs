@@ -119,6 +119,7 @@ fn samples() -> Vec<Event> {
         .into(),
         UserRemoved { user: account("ann") }.into(),
         TokenCreatorRecorded { token, user: account("ann") }.into(),
+        TokenIssuerRecorded { token, user: account("ann") }.into(),
         DirectoryEntryChanged {
             user: account("bob@corp"),
             entry: DirectoryEntry { name: text(), id_filter: Some("(entryUUID=7)".to_owned()) },

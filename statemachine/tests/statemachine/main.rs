@@ -66,6 +66,7 @@ mod site_restore_rules;
 mod storage_simulation;
 mod suspension_rules;
 mod tenant_rules;
+mod token_limit_rules;
 mod topology_rules;
 mod totp_rules;
 mod tpm_rules;

@@ -194,6 +194,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
     // `user_rules.rs` and hostd's tests cover these: they need a signed-in administrator, a directory or an API.
     let of_sign_in = [
         "TokenCreatorRecorded",
+        "TokenIssuerRecorded",
         "DirectoryEntryChanged",
         "GroupMadeCaseSensitive",
         "DirectoryFiltersChanged",

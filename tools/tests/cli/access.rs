@@ -1,6 +1,8 @@
 //! What users with a role can do and see, through the CLI with their own tokens.
 
 use std::fs;
+use std::io::Read;
+use std::process::Stdio;
 
 use serde_json::{Value, json};
 
@@ -58,6 +60,34 @@ fn a_token_shows_its_creator_and_is_revoked_when_that_user_is_removed() {
 
     host.ok("user remove ann");
     host.rejects(&format!("{created} vm list"), "it was revoked");
+}
+
+#[test]
+fn a_token_never_exceeds_the_current_role_of_its_creator() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    let ann = user_options(&dir, &host, "ann", "admin");
+    user_options(&dir, &host, "bob", "admin");
+    let admin = token_options(&dir, &host, "admin", &host.ok(&format!("{ann} token create --purpose admin")));
+    let as_bob = token_options(&dir, &host, "as-bob", &host.ok(&format!("{ann} user token bob")));
+    let limited = || host.ok("token list --limited");
+
+    host.ok("role grant viewer --user ann");
+    host.rejects(&format!("{admin} user add eve"), "no longer has the required role");
+    host.rejects(&format!("{as_bob} user add eve"), "permission denied");
+    host.ok(&format!("{admin} host list"));
+    assert!(limited().contains("limited to viewer by the roles of ann@local"), "{}", limited());
+    assert_eq!(host.json("token list --limited")["items"].as_array().unwrap().len(), 2);
+
+    let mut follow =
+        host.command(&format!("{admin} events --follow --from oldest")).stdout(Stdio::piped()).spawn().unwrap();
+    let mut stream = follow.stdout.take().unwrap();
+    stream.read_exact(&mut [0]).unwrap();
+    host.ok("role revoke viewer --user ann");
+    host.rejects(&format!("{admin} host list"), "no longer has a role on the site");
+    std::thread::spawn(move || std::io::copy(&mut stream, &mut std::io::sink()));
+    until("the open stream has ended", || follow.try_wait().unwrap().is_some());
+    assert!(limited().contains("suspended"), "{}", limited());
 }
 
 #[test]

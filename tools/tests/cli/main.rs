@@ -24,6 +24,7 @@ mod host_network;
 mod import;
 mod inbound;
 mod inventory;
+mod lagging_host;
 mod lan;
 mod liveness_probes;
 mod luns;

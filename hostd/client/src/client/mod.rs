@@ -18,13 +18,16 @@ pub mod resources;
 pub mod sse;
 pub mod storage;
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
 use hostd_api::problem::Code;
 use hostd_api::read::At;
 use hostd_api::write::WriteResponse;
-use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, PROBLEM_MEDIA_TYPE, Problem};
+use hostd_api::{
+    APPLIED_SEQ_HEADER, DRY_RUN, IDEMPOTENCY_KEY_HEADER, LATEST_SEQ, MIN_SEQ_HEADER, PROBLEM_MEDIA_TYPE, Problem,
+};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, header};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -49,6 +52,8 @@ pub struct Client {
     endpoints: Vec<Endpoint>,
     dry_run: bool,
     read_options: ReadOptions,
+    /// Set by [`Client::up_to_date`]. Holds the applied seq of the first successful response.
+    min_seq: Option<Arc<OnceLock<u64>>>,
 }
 
 /// Query parameters that are added to each read.
@@ -63,13 +68,18 @@ type BuildRequest<'a> = &'a (dyn Fn(&Endpoint) -> RequestBuilder + Sync);
 
 impl Client {
     pub fn new(options: &Options) -> Result<Client, ClientError> {
-        Ok(Client { endpoints: connect::endpoints(options)?, dry_run: false, read_options: ReadOptions::default() })
+        Ok(Client {
+            endpoints: connect::endpoints(options)?,
+            dry_run: false,
+            read_options: ReadOptions::default(),
+            min_seq: None,
+        })
     }
 
     /// A client without credentials, for signing in.
     pub fn anonymous(urls: &[String], ca_file: &std::path::Path) -> Result<Client, ClientError> {
         let endpoints = connect::servers_with(urls, ca_file, None)?;
-        Ok(Client { endpoints, dry_run: false, read_options: ReadOptions::default() })
+        Ok(Client { endpoints, dry_run: false, read_options: ReadOptions::default(), min_seq: None })
     }
 
     /// Ends the session whose token this client has.
@@ -93,7 +103,29 @@ impl Client {
 
     /// A copy whose requests select no project.
     pub fn without_project(&self) -> Client {
-        Client { endpoints: self.endpoints.iter().map(Endpoint::without_project).collect(), ..*self }
+        let endpoints = self.endpoints.iter().map(Endpoint::without_project).collect();
+        Client { endpoints, min_seq: self.min_seq.clone(), ..*self }
+    }
+
+    /// Makes every read, on any host, include the writes that were acknowledged before this client's first request, so
+    /// that a lookup of a name is safe to write with. Only the first request needs a quorum for that.
+    pub fn up_to_date(self) -> Client {
+        Client { min_seq: Some(Arc::default()), ..self }
+    }
+
+    fn with_min_seq(&self, request: RequestBuilder) -> RequestBuilder {
+        match self.min_seq.as_deref().map(OnceLock::get) {
+            None => request,
+            Some(None) => request.header(MIN_SEQ_HEADER, LATEST_SEQ),
+            Some(Some(seq)) => request.header(MIN_SEQ_HEADER, *seq),
+        }
+    }
+
+    fn record_min_seq(&self, response: &Response) {
+        let applied = response.headers().get(APPLIED_SEQ_HEADER).and_then(|it| it.to_str().ok()?.parse::<u64>().ok());
+        if let Some((min_seq, applied)) = self.min_seq.as_ref().zip(applied) {
+            min_seq.get_or_init(|| applied);
+        }
     }
 
     /// Makes reads return the state as of `at`. Only resources with a history can be read.
@@ -331,8 +363,11 @@ impl Client {
     async fn send(&self, request: BuildRequest<'_>) -> Result<(&Endpoint, Response), ClientError> {
         let mut last = None;
         for endpoint in &self.endpoints {
-            match request(endpoint).send().await {
-                Ok(response) if response.status().is_success() => return Ok((endpoint, response)),
+            match self.with_min_seq(request(endpoint)).send().await {
+                Ok(response) if response.status().is_success() => {
+                    self.record_min_seq(&response);
+                    return Ok((endpoint, response));
+                }
                 Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                     return Ok((endpoint, response));
                 }

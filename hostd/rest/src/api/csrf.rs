@@ -11,7 +11,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Method, header};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
-use hostd_api::session::SESSION_COOKIE;
+use hostd_api::session::{SESSION_COOKIE, SIGN_OUT_COOKIE};
 use hostd_node::headers::cookie_value;
 
 use crate::auth::{AuthError, Peer};
@@ -97,8 +97,17 @@ fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
 
 /// The value of the session cookie.
 pub fn session_cookie(headers: &HeaderMap) -> Option<&str> {
+    cookie(headers, SESSION_COOKIE)
+}
+
+/// Whether the user of the browser has signed out while no host responded.
+pub(super) fn is_signing_out(headers: &HeaderMap) -> bool {
+    cookie(headers, SIGN_OUT_COOKIE).is_some()
+}
+
+fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let mut lines = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-    lines.find_map(|line| cookie_value(line, SESSION_COOKIE))
+    lines.find_map(|line| cookie_value(line, name))
 }
 
 #[cfg(test)]

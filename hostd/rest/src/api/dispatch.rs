@@ -58,6 +58,7 @@ async fn serve(route: &'static Route, api: Api, request: Request) -> Response {
 }
 
 async fn execute(mut arguments: Arguments) -> Result<Response, ErrorResponse> {
+    extract::catch_up(arguments.route.freshness(), &mut arguments.parts, &arguments.api).await?;
     let project = projects::take_selected(arguments.route, &mut arguments.parts, &arguments.api).await?;
     let operation = authorize_and_parse(arguments).await?;
     Ok(project_access::with_selected(project, operation).await?)

@@ -10,6 +10,7 @@ use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 
 use super::route::routes;
+use crate::operations::freshness::Freshness;
 use crate::operations::{domains, encryption};
 
 routes! {
@@ -21,12 +22,12 @@ routes! {
         => domains::list(&reader, &query).await?;
 
     /// Creates an empty storage domain through the receiving host. Storage that is not empty is rejected.
-    POST "/v1/storage" [Administer]
+    POST "/v1/storage" [Administer] { freshness: Some(Freshness::LatestWithRetries) }
     add(writer, body: SecretBody<DomainAdd>("")) -> WriteResponse
         => domains::add(writer, body).await?;
 
     /// Imports a domain of another site or of oVirt, with all its contents. This may take minutes.
-    POST "/v1/storage-imports" [Administer]
+    POST "/v1/storage-imports" [Administer] { freshness: Some(Freshness::LatestWithRetries) }
     import(writer, body: SecretBody<DomainImport>("")) -> DomainFound
         => domains::import(writer, body).await?;
 
@@ -46,12 +47,12 @@ routes! {
         => domains::remove(&writer, &domain, body).await?;
 
     /// Adds empty LUNs to a block domain.
-    POST "/v1/storage/{domain}/luns" [Administer]
+    POST "/v1/storage/{domain}/luns" [Administer] { freshness: Some(Freshness::LatestWithRetries) }
     extend(writer, domain: Path, body: Body<DomainExtend>) -> WriteResponse
         => domains::extend(&writer, &domain, body.luns).await?;
 
     /// Adds the space that the LUNs of a block domain have gained on the array. Fails if none has.
-    POST "/v1/storage/{domain}/grow" [Administer]
+    POST "/v1/storage/{domain}/grow" [Administer] { freshness: Some(Freshness::LatestWithRetries) }
     grow(writer, domain: Path, _: Body<DomainGrow>) -> WriteResponse
         => domains::grow(&writer, &domain).await?;
 
@@ -91,7 +92,7 @@ routes! {
         => encryption::import_key(&writer, &domain, body).await?;
 
     /// Discovers the iSCSI targets that a portal offers to the receiving host.
-    POST "/v1/iscsi-discoveries" [Administer]
+    POST "/v1/iscsi-discoveries" [Administer] { freshness: Some(Freshness::BestEffort) }
     discover(writer, body: Body<IscsiDiscovery>) -> IscsiTargets
         => domains::discover(&writer, body).await?;
 }

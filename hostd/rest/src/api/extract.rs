@@ -10,20 +10,22 @@ use axum::body::{Body, Bytes};
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Query, RawPathParams, Request};
 use axum::http::request::Parts;
-use axum::http::{Extensions, HeaderMap, Uri, header};
+use axum::http::{Extensions, HeaderMap, Method, Uri, header};
 use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
-use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER};
+use hostd_api::{DRY_RUN, EXPECTED_NAMES_HEADER, IDEMPOTENCY_KEY_HEADER, LATEST_SEQ, MIN_SEQ_HEADER};
 use hostd_node::admission::{AdmittedRequest, RequestKind, Revocation};
 use serde::de::DeserializeOwned;
+use statemachine::Seq;
 use statemachine::state::Permission;
 
 use super::client_release::Release;
-use super::csrf::{RequestOrigin, session_cookie};
+use super::csrf::{RequestOrigin, is_signing_out, session_cookie};
 use super::failure::Failure;
 use super::{Api, older_clients};
 use crate::auth::{self, Peer, PresentedCredentials};
 use crate::operations::access::{self, RequestScope, WritePermit};
+use crate::operations::freshness::{CaughtUp, Freshness};
 use crate::operations::{FilteredReader, Reader, Requester, Writer, admission};
 
 /// A request extension with the permissions that open its route to a custom role.
@@ -41,6 +43,7 @@ impl FromRequestParts<Api> for Requester {
             vm: parameters.iter().flatten().find(|(key, _)| *key == "vm").map(|(_, name)| name),
             is_historical: query.is_ok_and(|query| query.contains_key("at")),
             permissions: parts.extensions.get::<NamedPermissions>().map_or(&[], |named| named.0),
+            caught_up: parts.extensions.get().copied(),
         };
         let requester = Requester::authenticate(host, peer(parts)?, credentials(parts)?, api.process.own_uid(), scope)?;
         if let Some(request) = admitted(&parts.extensions) {
@@ -66,7 +69,35 @@ pub(super) fn revocation(extensions: &Extensions) -> Revocation {
 /// The caller, whatever the request is about.
 pub(super) fn site_requester(parts: &Parts, api: &Api) -> Result<Requester, Failure> {
     let (host, own_uid) = (api.host()?, api.process.own_uid());
-    Ok(Requester::authenticate(host, peer(parts)?, credentials(parts)?, own_uid, RequestScope::default())?)
+    let scope = RequestScope { caught_up: parts.extensions.get().copied(), ..RequestScope::default() };
+    Ok(Requester::authenticate(host, peer(parts)?, credentials(parts)?, own_uid, scope)?)
+}
+
+/// Waits until this host is as current as the route and the client require. It precedes every lookup of a name,
+/// including that of the VM on which a user's role is checked.
+pub(super) async fn catch_up(of_route: Freshness, parts: &mut Parts, api: &Api) -> Result<(), Failure> {
+    let freshness = match (text_header(&parts.headers, MIN_SEQ_HEADER)?, of_route) {
+        (None, _) | (_, Freshness::LatestWithRetries) => of_route,
+        (Some(LATEST_SEQ), _) | (Some(_), Freshness::Latest | Freshness::LatestUnlessVmId) => Freshness::Latest,
+        (Some(seq), _) => Freshness::AtLeast(Seq(seq.parse().map_err(|_| {
+            Failure::new(Code::BadRequest, format!("the header {MIN_SEQ_HEADER} is neither a seq nor `{LATEST_SEQ}`"))
+        })?)),
+    };
+    if freshness == Freshness::Local || parts.extensions.get::<CaughtUp>().is_some() {
+        return Ok(());
+    }
+    // A machine that belongs to no site has no state to wait for, and still serves some routes.
+    if of_route == Freshness::Local && api.process.host().is_none() {
+        return Ok(());
+    }
+    let requester = site_requester(parts, api)?;
+    let parameters = RawPathParams::from_request_parts(parts, api).await.ok();
+    let vm = parameters.iter().flatten().find(|(key, _)| *key == "vm").map(|(_, name)| name);
+    // Boxed, so that other requests do not copy this large future.
+    if let Some(caught_up) = Box::pin(requester.catch_up(freshness, vm)).await? {
+        parts.extensions.insert(caught_up);
+    }
+    Ok(())
 }
 
 /// A request extension that is set when the body requests a dry run. Middleware does not see the body.
@@ -120,8 +151,12 @@ fn credentials(parts: &Parts) -> Result<PresentedCredentials<'_>, Failure> {
     if let Some(header) = text_header(&parts.headers, header::AUTHORIZATION.as_str())? {
         return Ok(PresentedCredentials::Authorization(header));
     }
+    let is_sign_out = parts.method == Method::DELETE && parts.uri.path() == "/v1/session";
     match (session_cookie(&parts.headers), request_origin(parts)?) {
         (None, _) => Ok(PresentedCredentials::Nothing),
+        (Some(_), RequestOrigin::OwnPage) if is_signing_out(&parts.headers) && !is_sign_out => {
+            Err(auth::AuthError::SignedOut { why: "it was signed out" }.into())
+        }
         (Some(text), RequestOrigin::OwnPage) => Ok(PresentedCredentials::Cookie(text)),
         (Some(_), RequestOrigin::Program | RequestOrigin::Elsewhere) => Err(auth::AuthError::Elsewhere.into()),
     }
@@ -194,7 +229,11 @@ pub(super) async fn writer_and_body(
         // Boxed, so that other writes do not copy this large future.
         Box::pin(older_clients::check_write(client, parts, &json, api)).await?;
     }
-    Ok((permit.into_writer(address, key, body_hash, dry_run), json))
+    let writer = permit.into_writer(address, key, body_hash, dry_run);
+    if let Some(names) = text_header(&parts.headers, EXPECTED_NAMES_HEADER)? {
+        Box::pin(writer.check_expected_names(names)).await?;
+    }
+    Ok((writer, json))
 }
 
 /// For a body with a password, about the object `name`. The request hash is stored in the log, where it would allow

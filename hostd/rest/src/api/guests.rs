@@ -8,6 +8,7 @@ use hostd_api::guest::{
 use hostd_api::vm::EmptyBody;
 
 use super::route::routes;
+use crate::operations::freshness::Freshness;
 use crate::operations::{guests, memory_dump};
 
 routes! {
@@ -49,7 +50,7 @@ routes! {
         => guests::set_password(&requester, address, &vm, body).await?;
 
     /// The authorized SSH keys of a user of the guest.
-    POST "/v1/vms/{vm}/agent/list-ssh-keys" [CheckedByOperation, VmAgent]
+    POST "/v1/vms/{vm}/agent/list-ssh-keys" [CheckedByOperation, VmAgent] { freshness: Some(Freshness::BestEffort) }
     list_ssh_keys(requester, vm: Path, body: Body<GuestUserBody>) -> GuestSshKeys
         => guests::list_ssh_keys(&requester, &vm, body).await?;
 
@@ -70,6 +71,7 @@ routes! {
 
     /// The guest's memory. The guest is paused during the download, and needs no agent.
     GET "/v1/vms/{vm}/memory-dump" [CheckedByOperation, VmAgent] {
+        freshness: Some(Freshness::Latest),
         response_note: "An ELF core file, which is complete only if it has the size in `Content-Length`",
     }
     memory_dump(requester, address: Address, vm: Path, revocation: Revocation) -> File("application/octet-stream")

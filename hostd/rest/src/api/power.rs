@@ -5,6 +5,7 @@ use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 
 use super::route::routes;
+use crate::operations::freshness::Freshness;
 use crate::operations::power;
 
 routes! {
@@ -27,7 +28,7 @@ routes! {
 
     /// Queries the power status from each fence device of the host, and switches nothing. A device that reports the
     /// running host as on becomes verified; one that reports it as off is no longer used for fencing.
-    POST "/v1/hosts/{host}/fence-devices/test" [CheckedByOperation]
+    POST "/v1/hosts/{host}/fence-devices/test" [CheckedByOperation] { freshness: Some(Freshness::BestEffort) }
     test(requester, host: Path, _: Body<EmptyBody>) -> Vec<FenceDeviceTestResult>
         => power::test_devices(&requester, &host).await?;
 

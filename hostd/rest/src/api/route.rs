@@ -13,6 +13,7 @@ use super::dispatch::Arguments;
 use super::failure::Failure;
 use super::route_docs::{BodySchema, QueryParameters, Schema};
 use super::sessions::Attempt;
+use crate::operations::freshness::Freshness;
 use crate::operations::{FilteredReader, Reader, Requester, Writer};
 
 pub(super) struct Route {
@@ -30,6 +31,23 @@ pub(super) struct Route {
 }
 
 impl Route {
+    /// Follows from the method and the access, so that a new write resolves its names safely without opting in.
+    pub(super) fn freshness(&self) -> Freshness {
+        self.options.freshness.unwrap_or_else(|| match self.access {
+            Access::Operate(_)
+            | Access::Administer(_)
+            | Access::Create(_)
+            | Access::Take(_)
+            | Access::ProjectWrite(_) => Freshness::Latest,
+            Access::CheckedByOperation(_) if !self.method.is_safe() => match self.path.contains("{vm}") {
+                true => Freshness::LatestUnlessVmId,
+                false => Freshness::Latest,
+            },
+            Access::CheckedByOperation(_) if self.kind() == RequestKind::Tunnel => Freshness::BestEffort,
+            _ => Freshness::Local,
+        })
+    }
+
     /// Follows from the inputs and the output, so that a new stream has quotas and an access recheck without opting in.
     /// An unknown media type counts as a transfer.
     pub(super) fn kind(&self) -> RequestKind {
@@ -115,12 +133,14 @@ pub(super) struct Options {
     pub path_first: bool,
     /// The limit of a JSON body, which is read only after the permission check.
     pub body_max_bytes: usize,
+    /// Overrides [`Route::freshness`].
+    pub freshness: Option<Freshness>,
 }
 
 impl Options {
     pub(super) const fn with_tag(tag: &'static str) -> Options {
         let body_max_bytes = hostd_api::MAX_BODY_BYTES;
-        Options { tag, response_note: "", amend_responses: None, path_first: false, body_max_bytes }
+        Options { tag, response_note: "", amend_responses: None, path_first: false, body_max_bytes, freshness: None }
     }
 }
 

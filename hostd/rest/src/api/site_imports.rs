@@ -7,6 +7,7 @@ use hostd_api::site_import::{
 use hostd_api::write::WriteResponse;
 
 use super::route::routes;
+use crate::operations::freshness::Freshness;
 use crate::operations::site_imports;
 
 routes! {
@@ -48,7 +49,7 @@ routes! {
         => site_imports::show_run(&reader, &run)?;
 
     /// Stops a run after it has cleaned up on the source. Running the step again continues its work.
-    POST "/v1/site-import-runs/{run}/cancel" [Administer]
+    POST "/v1/site-import-runs/{run}/cancel" [Administer] { freshness: Some(Freshness::BestEffort) }
     cancel_run(writer, run: NumericPath<u64>("Its id")) -> SiteImportRunView
         => site_imports::cancel_run(&writer, &run)?;
 }

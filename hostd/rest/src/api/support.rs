@@ -8,6 +8,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::route::routes;
+use crate::operations::freshness::Freshness;
 use crate::operations::support;
 
 routes! {
@@ -19,7 +20,7 @@ routes! {
         => support::show(&requester, api.process.config(), &host).await?;
 
     /// Changes a host's log level temporarily.
-    POST "/v1/hosts/{host}/log-level" [CheckedByOperation]
+    POST "/v1/hosts/{host}/log-level" [CheckedByOperation] { freshness: Some(Freshness::BestEffort) }
     log_level(requester, host: Path, body: Body<LogLevel>) -> EmptyResponse
         => support::set_log_level(&requester, &host, body).await?;
 

@@ -13,7 +13,9 @@ routes! {
 
     /// Lists the site's tokens, without their secrets.
     GET "/v1/tokens" [Read] {
-        response_note: "A token that a user created also has `created_by`, the name of that user.",
+        response_note: "A token that a user created also has `created_by`, the name of that user. If a creator \
+            lacks some of its rights, it has `limited`: `by` lists those users, and `to` is the purpose with which it \
+            acts, or null if it is rejected.",
     }
     list(reader, query: Query<ReadQuery>) -> DocumentedAs(List<TokenView>)
         => Json(tokens::list(&reader, &query).await?);

@@ -13,6 +13,7 @@ use statemachine::state::Permission;
 use statemachine::{Fold, State};
 
 use super::actions::AvailableActions;
+use super::freshness::CaughtUp;
 use super::{Writer, project_access};
 use crate::auth::{self, AuthError, Caller, Peer, PresentedCredentials, Right};
 use crate::host::Host;
@@ -27,6 +28,8 @@ pub struct RequestScope<'a> {
     pub is_historical: bool,
     /// The named permissions that allow the request. Empty if only a built-in role does.
     pub permissions: &'static [Permission],
+    /// The result of [`Requester::catch_up`], which saves the operation a linearizable read.
+    pub caught_up: Option<CaughtUp>,
 }
 
 /// An authenticated caller. Operations that take this type check the permission themselves.
@@ -34,6 +37,7 @@ pub struct RequestScope<'a> {
 pub struct Requester {
     pub(super) host: Arc<Host>,
     pub(super) caller: Caller,
+    pub(super) caught_up: Option<CaughtUp>,
 }
 
 /// A caller who may read everything in the scope of the request.
@@ -103,7 +107,7 @@ impl Requester {
                 caller = caller.on_vm(&fold.state, name)?;
             }
         }
-        Ok(Requester { host, caller })
+        Ok(Requester { host, caller, caught_up: scope.caught_up })
     }
 
     pub fn into_reader(self) -> Result<Reader, Problem> {
@@ -172,8 +176,8 @@ impl WritePermit {
         body_hash: [u8; 32],
         dry_run: bool,
     ) -> Writer {
-        let Requester { host, caller } = self.0;
-        Writer { host, caller, address, key, body_hash, dry_run }
+        let Requester { host, caller, caught_up } = self.0;
+        Writer { host, caller, address, key, body_hash, dry_run, caught_up }
     }
 }
 

@@ -148,8 +148,15 @@ impl PeerHandler for BuiltInDomainHandler {
         let host: Option<Arc<Host>> = self.0.upgrade();
         async move {
             let host = host.ok_or_else(|| RequestRejection::new("this hostd is stopping"))?;
-            let writer =
-                Writer { host, caller: Caller::Root, address: None, key: None, body_hash: [0; 32], dry_run: false };
+            let writer = Writer {
+                host,
+                caller: Caller::Root,
+                address: None,
+                key: None,
+                body_hash: [0; 32],
+                dry_run: false,
+                caught_up: None,
+            };
             writer
                 .create_built_in_domain()
                 .await

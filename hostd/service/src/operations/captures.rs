@@ -75,7 +75,7 @@ pub async fn start(
 
 /// The guest's host, and the VM's name.
 async fn runner(requester: &Requester, vm: VmId) -> Result<(HostId, String), Problem> {
-    let fold = requester.host.member.read_linearizable().await?;
+    let fold = requester.current_fold().await?;
     let running = fold.state.vms.get(&vm).and_then(|known| Some((known.permit?.host, known.name.clone())));
     running
         .ok_or_else(|| Problem::new(Code::NotRunning, "the VM has stopped").action("start it, and retry the request"))

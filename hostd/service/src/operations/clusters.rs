@@ -79,7 +79,7 @@ pub async fn set_quota(writer: &Writer, name: &str, quota: Quota) -> Result<Writ
 pub async fn change_quota(writer: &Writer, name: &str, change: QuotaChange) -> Result<WriteResponse, Problem> {
     let cluster = writer.cluster(name).await?;
     let command: statemachine::Command = InventoryCommand::QuotaChange { cluster, change }.into();
-    let fold = writer.host.member.read_linearizable().await?;
+    let fold = writer.current_fold().await?;
     if fold.state.feature_level() >= command.feature_level() {
         return writer.write(command).await;
     }

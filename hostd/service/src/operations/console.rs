@@ -105,7 +105,7 @@ pub async fn connect(
     is_resumed: bool,
 ) -> Result<Connection, Problem> {
     let (right, is_host) = (requester.require_unless_forwarded(Right::Operate)?, requester.is_forwarded());
-    let Requester { host, caller } = requester;
+    let Requester { host, caller, .. } = requester;
     let member = host.member.clone();
     let fold = member.fold();
     let (vm, known) = caller.vm(&fold.state, &name)?;

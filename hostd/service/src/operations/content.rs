@@ -75,7 +75,7 @@ pub async fn locate(requester: &Requester, name: &str) -> Result<DiskLocation, P
         require_or_membership(caller, &host.member.fold().state, Right::Administer)?;
     }
     super::access::deny_on_witness(&host)?;
-    let (fold, own) = (host.member.read_linearizable().await?, host.member.own());
+    let (fold, own) = (requester.current_fold().await?, host.member.own());
     let disk = find::disk(&fold.state, name)?;
     let owner = fold.state.recorded_owner(&OwnedObject::Disk(disk));
     if !reads_all_disks && owner.is_none_or(|it| !memberships(caller, &fold.state, UserRole::Admin).contains(&it)) {

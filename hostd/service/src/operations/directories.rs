@@ -77,7 +77,7 @@ pub(super) async fn role_group(
     is_grant: bool,
 ) -> Result<(Account, Option<String>), Problem> {
     let member = &writer.host.member;
-    let fold = member.read_linearizable().await?;
+    let fold = writer.current_fold().await?;
     let invalid = |why: String| Problem::from(&Rejection::Invalid { field: "group name".to_owned(), why });
     let group = fold.state.resolve_group(typed).map_err(invalid)?;
     let directory = group.directory().to_owned();

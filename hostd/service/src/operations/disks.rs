@@ -280,7 +280,7 @@ pub async fn remove_with_snapshots(writer: &Writer, name: &str) -> Result<WriteR
 pub async fn paths(writer: &Writer, name: &str) -> Result<DiskPaths, Problem> {
     writer.require_site_admin()?;
     let disk = writer.disk(name).await?;
-    let (fold, volumes) = (writer.host.member.read_linearizable().await?, writer.host.storage.volumes.clone());
+    let (fold, volumes) = (writer.current_fold().await?, writer.host.storage.volumes.clone());
     let top =
         fold.state.disks.get(&disk).and_then(|disk| disk.top).ok_or_else(|| find::missing(EntityKind::Disk, name))?;
     writer.host.storage.connected(fold.state.domains_under([disk].into_iter())).await;

@@ -200,7 +200,7 @@ pub async fn import(
         return Err(Problem::new(Code::BadRequest, "a storage domain cannot be imported into a project")
             .action("import it with no project selected, then move its VMs with `quorate project assign`"));
     }
-    let state = writer.host.member.read_linearizable().await?.state.clone();
+    let state = writer.current_fold().await?.state.clone();
     // Validate the request before its values reach a command line.
     check_ceph_key(&body.place, body.password.as_ref())?;
     simulate(&writer, state.clone(), vec![adding(DomainId::default(), &body, None, 1)]).await?;
@@ -336,7 +336,7 @@ pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<W
 }
 
 pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<WriteResponse, Problem> {
-    let (domain, fold) = (writer.domain(name).await?, writer.host.member.read_linearizable().await?);
+    let (domain, fold) = (writer.domain(name).await?, writer.current_fold().await?);
     writer.host.storage.connected([domain].into()).await;
     let store = writer.host.storage.volumes.store(domain).map_err(problem)?;
     let known = fold.state.domains.get(&domain).map(|known| (known.place.clone(), known.layout.clone()));
@@ -392,7 +392,7 @@ pub async fn set_reservations(writer: &Writer, name: &str, is_enabled: bool) -> 
 
 /// This host resizes the volume group. The others rescan when the log has the new sizes.
 pub async fn grow(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    let (domain, fold) = (writer.domain(name).await?, writer.host.member.read_linearizable().await?);
+    let (domain, fold) = (writer.domain(name).await?, writer.current_fold().await?);
     let luns = fold.state.domains.get(&domain).into_iter().flat_map(|known| &known.layout.luns);
     let before: Vec<_> = luns.map(|lun| lun.extents).collect();
     // Checks the permission, the feature level and the type of the domain before a LUN is written.

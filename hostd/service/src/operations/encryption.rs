@@ -45,7 +45,7 @@ pub async fn export_key(writer: &Writer, name: &str) -> Result<DomainPassphrase,
         return Err(Problem::new(Code::BadRequest, "the export of a key has no dry run"));
     }
     let (domain, member) = (writer.domain(name).await?, &writer.host.member);
-    if !member.read_linearizable().await?.state.domain_keys.contains(&domain) {
+    if !writer.current_fold().await?.state.domain_keys.contains(&domain) {
         let key = domain_keys::generate(member, domain).await?;
         writer.write(StorageCommand::DomainSetKey { domain, key }.into()).await?;
     }

@@ -33,7 +33,7 @@ pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
 
 async fn existing(writer: &Writer, name: &str) -> Result<String, Problem> {
     writer.require_site_admin()?;
-    let (fold, name) = (writer.host.member.read_linearizable().await?, names::normal(name));
+    let (fold, name) = (writer.current_fold().await?, names::normal(name));
     if fold.state.image_sources.contains(&name) { Ok(name) } else { Err(missing(&name)) }
 }
 

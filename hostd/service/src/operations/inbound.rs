@@ -116,7 +116,7 @@ pub async fn set_api_address(writer: &Writer, body: Option<ApiAddressBody>) -> R
     let address = body.map(|body| SocketAddr::new(body.ip.to_canonical(), body.port.unwrap_or(own_port)));
     let (member, command) = (&writer.host.member, Command::from(InboundCommand::ApiSet { address }));
     writer.require_site_admin()?;
-    let current = member.read_linearizable().await?.state.api_address().map(|api| api.address.ip());
+    let current = writer.current_fold().await?.state.api_address().map(|api| api.address.ip());
     // The holder probes too, but by then the site has given up its working address.
     if let Some(ip) = address.map(|address| address.ip()).filter(|ip| Some(*ip) != current) {
         member.rehearse(writer.actor(), command.clone()).await?;

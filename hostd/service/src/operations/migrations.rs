@@ -12,7 +12,7 @@ use crate::reconcile::vmm_client::VmmClient;
 
 /// Accepts one connection of an incoming live migration. Only the source host that the log names may open it.
 pub async fn accept_channel(
-    Requester { host, caller }: Requester,
+    Requester { host, caller, .. }: Requester,
     vm: VmId,
     migration: MigrationId,
     channel: Channel,
@@ -42,7 +42,7 @@ pub async fn accept_channel(
 
 /// Accepts one direct channel of an incoming live migration, and passes it to the waiting VMM.
 pub async fn accept_direct_channel(
-    Requester { host, caller }: Requester,
+    Requester { host, caller, .. }: Requester,
     vm: VmId,
     migration: MigrationId,
     number: u16,
@@ -69,7 +69,7 @@ fn not_ready(vm: VmId, why: &str) -> Problem {
 
 /// Accepts the connection over which the target of a live migration fetches the guest's local disks.
 pub fn accept_mirror(
-    Requester { host, caller }: Requester,
+    Requester { host, caller, .. }: Requester,
     vm: VmId,
     migration: MigrationId,
     upgrade: hyper::upgrade::OnUpgrade,

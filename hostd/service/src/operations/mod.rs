@@ -36,6 +36,7 @@ pub mod domains;
 pub mod drop_log;
 pub mod encryption;
 pub mod external_events;
+pub mod freshness;
 mod guest_secrets;
 pub mod guests;
 pub mod health;
@@ -100,6 +101,7 @@ use statemachine::state::{Roles, Scope, UserRole};
 use statemachine::{HostId, Rejection, State, VmId};
 
 pub use self::access::{FilteredReader, Reader, Requester};
+use self::freshness::CaughtUp;
 use crate::auth::{Caller, Right};
 use crate::host::Host;
 
@@ -121,6 +123,7 @@ pub struct Writer {
     pub body_hash: [u8; 32],
     /// Only report what would happen.
     pub dry_run: bool,
+    caught_up: Option<CaughtUp>,
 }
 
 impl Writer {
@@ -153,13 +156,9 @@ impl Writer {
         self.named(|state| find::host(state, name)).await
     }
 
-    /// Resolves a name. On a miss it retries with a linearizable read, because the name may have just been created on
-    /// another host.
+    /// Resolves a name in a state that is no older than the request.
     pub async fn named<T>(&self, find: impl Fn(&State) -> Result<T, Rejection>) -> Result<T, Problem> {
-        if let Ok(found) = find(&self.host.member.fold().state) {
-            return Ok(found);
-        }
-        let fold = self.host.member.read_linearizable().await?;
+        let fold = self.current_fold().await?;
         find(&fold.state).map_err(|rejection| Problem::from(&rejection))
     }
 

@@ -13,7 +13,7 @@ use super::Writer;
 
 pub async fn check(writer: &Writer, name: &str) -> Result<NetworkCheckDetails, Problem> {
     writer.require_site_admin()?;
-    let fold = writer.host.member.read_linearizable().await?;
+    let fold = writer.current_fold().await?;
     let state = &fold.state;
     let hosts = state.hosts.iter().filter(|(_, host)| !host.is_witness());
     let (up, down): (Vec<_>, Vec<_>) = hosts.partition(|(_, host)| host.liveness == Liveness::Alive);

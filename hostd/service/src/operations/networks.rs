@@ -168,14 +168,13 @@ pub async fn create_with_options(writer: &Writer, body: NetworkCreateRequest) ->
         return Err(Rejection::Invalid { field: "network".to_owned(), why }.into());
     }
     let NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, .. } = settings;
-    let member = &writer.host.member;
     let address = cluster_address(writer);
     let subnet = match subnet {
         Some(subnet) => subnet,
         None => {
             let routes = on_host(&name, move || HostNetwork::read(address)).await?.routes;
             // A network that another host has just created must count.
-            member.read_linearizable().await?.state.free_subnet(&routes).ok_or_else(|| {
+            writer.current_fold().await?.state.free_subnet(&routes).ok_or_else(|| {
                 let why = "this host has routes to all private ranges; specify a subnet".to_owned();
                 Rejection::Invalid { field: "subnet".to_owned(), why }
             })?
@@ -236,7 +235,7 @@ pub async fn change_with_options(
 async fn check_outbound_addresses(writer: &Writer, name: &str, options: &OverlayOptionsChange) -> Result<(), Problem> {
     const MAX_ADDRESSES: usize = 1024;
     let Some(Some(range)) = options.outbound_addresses else { return Ok(()) };
-    let known = Infrastructure::of(&writer.host.member.read_linearizable().await?.state).addresses;
+    let known = Infrastructure::of(&writer.current_fold().await?.state).addresses;
     let new: Vec<Ipv4Addr> = range.addresses().take(MAX_ADDRESSES).filter(|ip| !known.contains(ip)).collect();
     let checked = on_host(name, move || Ok(overlay::check_outbound_unused(&new))).await?;
     Ok(checked

@@ -51,7 +51,7 @@ pub async fn change_device(
     patch: FenceDevicePatch,
 ) -> Result<WriteResponse, Problem> {
     let host = writer.host(host).await?;
-    let fold = writer.host.member.read_linearizable().await?;
+    let fold = writer.current_fold().await?;
     let known = fold.state.fence_devices.get(&host).into_iter().flatten().find(|it| it.name == name);
     let missing = || Problem::new(Code::NotFound, "the host has no fence device with this name");
     let mut device = known.ok_or_else(missing)?.clone();

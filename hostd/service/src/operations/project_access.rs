@@ -21,11 +21,11 @@ tokio::task_local! {
 
 /// Resolves the project that a request names.
 pub async fn resolve(requester: Requester, name: &str) -> Result<ProjectId, Problem> {
-    let FilteredReader { host, caller } = requester.into_filtered_reader()?;
+    let FilteredReader { host, caller } = requester.clone().into_filtered_reader()?;
     if let Ok(project) = find_project(caller, &host.member.fold().state, name) {
         return Ok(project);
     }
-    let fold = host.member.read_linearizable().await?;
+    let fold = requester.current_fold().await?;
     Ok(find_project(caller, &fold.state, name)?)
 }
 
@@ -67,6 +67,9 @@ pub(super) fn memberships(caller: Caller, state: &State, role: UserRole) -> Vec<
 /// Like [`Caller::require`], but never advises a tenant to get a role on the site.
 pub(super) fn require(caller: Caller, state: &State, right: Right) -> Result<(), Problem> {
     let Err(error) = caller.require(right) else { return Ok(()) };
+    if matches!(caller, Caller::Token { id, .. } if !state.limiting_issuers(id).is_empty()) {
+        return Err(denial(reasons::TOKEN_EXCEEDS_CREATOR));
+    }
     let tenant = caller.narrow_roles(state).filter(|roles| roles.is_tenant(state));
     let (AuthError::Role { needed, scope: Scope::Site }, Some(roles)) = (&error, tenant) else {
         return Err(error.into());

@@ -175,7 +175,7 @@ pub async fn assign(writer: &Writer, name: &str, body: ProjectAssign) -> Result<
 
 /// Returns objects of the project to their cluster or to the site.
 pub async fn release(writer: &Writer, name: &str, body: ProjectAssign) -> Result<WriteResponse, Problem> {
-    let fold = writer.host.member.read_linearizable().await?;
+    let fold = writer.current_fold().await?;
     let state = &fold.state;
     let (project, objects) = (find_project(writer.caller, state, name)?, find_objects(state, &body)?);
     if let Some(other) = objects.iter().find(|it| state.recorded_owner(it).is_some_and(|owner| owner != project)) {

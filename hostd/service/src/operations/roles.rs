@@ -54,7 +54,7 @@ pub async fn assign(writer: &Writer, body: RoleAssignment, is_granted: bool) -> 
     let command = match (built_in, body.role) {
         (Some(role), _) if is_granted => Command::RoleSet { principal, scope, role: Some(role) },
         (Some(role), _) => {
-            let fold = writer.host.member.read_linearizable().await?;
+            let fold = writer.current_fold().await?;
             if let Some(held) = fold.state.roles.get(&(principal.clone(), scope)).filter(|held| **held != role) {
                 let why = format!("{} is {held} on {}, not {role}", principal.account(), scope.display_name());
                 return Err(Rejection::Invalid { field: "role".to_owned(), why }.into());

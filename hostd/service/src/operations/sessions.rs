@@ -163,10 +163,11 @@ pub fn show(host: &Host, caller: Caller) -> Result<SessionView, Problem> {
 fn session_of(state: &State, id: TokenId) -> Result<SessionView, Problem> {
     let token = state.tokens.get(&id).ok_or(AuthError::SignedOut { why: "this site does not know it" })?;
     let (user, roles) = (state.token_users.get(&id), state.roles_of(id));
+    let purpose = state.effective_purpose(id).unwrap_or(TokenPurpose::User);
     let note = || if token.note.is_empty() { format!("token {id}") } else { token.note.clone() };
     Ok(SessionView {
         name: user.map_or_else(note, Account::to_string),
-        purpose: roles.on(state, Scope::Site).map_or(token.purpose, TokenPurpose::from),
+        purpose: roles.on(state, Scope::Site).map_or(purpose, TokenPurpose::from),
         can_change_password: user.and_then(|name| state.users.get(name)).is_some_and(|user| user.password.is_some()),
         can_create_vms: super::creates_vms(&state.roles_for(id, &[statemachine::state::Permission::VmCreate]), state),
         expires: Some(time::of_ms(token.expires_ms)),
@@ -175,7 +176,7 @@ fn session_of(state: &State, id: TokenId) -> Result<SessionView, Problem> {
 }
 
 fn writer(host: Arc<Host>, caller: Caller, address: Option<IpAddr>) -> Writer {
-    Writer { host, caller, address, key: None, body_hash: [0; 32], dry_run: false }
+    Writer { host, caller, address, key: None, body_hash: [0; 32], dry_run: false, caught_up: None }
 }
 
 /// Requires no authentication: the sign-in page shows the result.

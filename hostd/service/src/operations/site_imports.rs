@@ -41,7 +41,7 @@ pub async fn set(writer: &Writer, id: &str, change: VmImportChange) -> Result<Wr
 
 pub async fn remove(writer: &Writer, id: &str, body: VmImportRemove) -> Result<WriteResponse, Problem> {
     let vm = vm_id(id)?;
-    if !writer.host.member.read_linearizable().await?.state.vm_imports.contains(&vm) {
+    if !writer.current_fold().await?.state.vm_imports.contains(&vm) {
         return Err(no_record(vm));
     }
     writer.write(VmImportCommand::Remove { vm, force: body.force }.into()).await

@@ -148,7 +148,7 @@ pub async fn set_pool(writer: &Writer, name: String, body: PoolBody) -> Result<W
 
 /// Like [`set_pool`], and can choose whether the VMs keep the TPM keys of the template.
 pub async fn set_pool_with(writer: &Writer, name: String, body: PoolSetBody) -> Result<WriteResponse, Problem> {
-    let fold = writer.host.member.read_linearizable().await?;
+    let fold = writer.current_fold().await?;
     let before = fold.state.pools.get(&names::normal(&name));
     let template = match &body.template {
         Some(name) => Some(template(writer, name).await?),

@@ -64,7 +64,7 @@ impl Importer {
         devices: BTreeMap<String, String>,
     ) -> Result<ImportPreview, Problem> {
         let project = selected();
-        let fold = self.0.host.member.read_linearizable().await?;
+        let fold = self.0.current_fold().await?;
         let roles = self.0.caller.narrow_roles(&fold.state);
         let permit = CONVERSIONS.acquire().await;
         let conversion = tokio::task::spawn_blocking(move || {

@@ -48,7 +48,7 @@ pub async fn set_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<W
     let user = user(name)?;
     let change = user_change(patch).await?;
     if change.password.is_none() {
-        check_not_mistyped(&writer.host.member.read_linearizable().await?.state, name, &user, &change)?;
+        check_not_mistyped(&writer.current_fold().await?.state, name, &user, &change)?;
     }
     writer.write(Command::UserSet { user, change }).await
 }

@@ -142,9 +142,9 @@ fn looks_misconfigured<'a>(mut statuses: impl ExactSizeIterator<Item = &'a Direc
 }
 
 fn users_with_access(state: &State, directory: &str, now_ms: u64) -> BTreeSet<Account> {
-    let tokens = state.token_users.iter().chain(state.token_creators.iter());
-    let valid = tokens.filter(|(id, _)| state.tokens.get(*id).is_some_and(|token| token.fault(now_ms).is_none()));
-    valid.map(|(_, user)| user.clone()).filter(|user| user.directory() == directory).collect()
+    let valid = state.tokens.iter().filter(|(_, token)| token.fault(now_ms).is_none());
+    let users = valid.flat_map(|(id, _)| state.token_users.get(id).into_iter().chain(state.issuers_of(*id)));
+    users.filter(|user| user.directory() == directory).cloned().collect()
 }
 
 /// The user's subject and entry. Until an entry is recorded, the name in the directory is taken to be the user's name.

@@ -175,7 +175,7 @@ fn is_permanent(entry: &StateEntry) -> bool {
         // A deleted domain keeps its data, and may be imported again.
         DomainKey(..) => true,
         // History.
-        RemovedHost(..) | History(..) | Token(..) | Session(..) | TokenUser(..) | TokenCreator(..) | EndedJob(..)
+        RemovedHost(..) | History(..) | Token(..) | Session(..) | TokenUser(..) | TokenCreator(..) | TokenIssuers(..) | EndedJob(..)
         | TpmReset(..) | EndedBackupTask(..) | BackupGroup(..) | ExternalEventId(..) => true,
         // Of ended tasks, and of the disks of a deleted domain, which an import returns to their project.
         Owner(object, _) | ProjectObject((_, object), ()) => object.is_task() || matches!(object, OwnedObject::Disk(_)),

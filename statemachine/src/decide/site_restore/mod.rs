@@ -153,6 +153,7 @@ impl SiteRestore<'_> {
 const _: fn(&State) = |state| {
     let State {
         // Limited by the newest state.
+        token_issuers: _,
         tokens: _, sessions: _, token_users: _, token_creators: _, roles: _, custom_roles: _, custom_grants: _,
         exact_groups: _, users: _, totp: _, directory_entries: _, directories: _, directory_filters: _, webhooks: _,
         repositories: _, site_certificates: _, cluster_settings: _, vms: _, networks: _, physical_networks: _,

@@ -77,7 +77,7 @@ pub async fn add_with(writer: &Writer, body: RepositoryAddRequest) -> Result<Wri
     };
     let command = |definition| BackupCommand::RepositoryAdd { name: name.clone(), definition }.into();
     // A repeated request gets its first response, and any other one is rejected.
-    if writer.dry_run || writer.host.member.read_linearizable().await?.state.repositories.contains(&name) {
+    if writer.dry_run || writer.current_fold().await?.state.repositories.contains(&name) {
         return writer.write(command(definition)).await;
     }
     writer.host.member.rehearse(writer.actor(), command(definition.clone())).await?;

@@ -53,7 +53,7 @@ async fn replicated(
     is_in_all: impl Fn(&StandbyView) -> bool,
 ) -> Result<BTreeSet<VmId>, Problem> {
     writer.require_site_admin()?;
-    let views = StandbyView::all(&writer.host.member.read_linearizable().await?.state, writer.host.member.now_ms());
+    let views = StandbyView::all(&writer.current_fold().await?.state, writer.host.member.now_ms());
     let known: Vec<_> = views.iter().map(|it| (it.id, it.name.clone(), is_in_all(it))).collect();
     select(selection, &known, "is replicated; see `quorate standby status`")
 }
@@ -82,7 +82,7 @@ async fn prepare(
 
 pub async fn enable(writer: &Writer, body: StandbyAdd) -> Result<WriteResponse, Problem> {
     let (change, mut claims) = prepare(writer, &body).await?;
-    let fold = writer.host.member.read_linearizable().await?;
+    let fold = writer.current_fold().await?;
     let state = &fold.state;
     let is_in_all = |id: &VmId| state.needs_backups(*id) && !state.pool_members.contains(id);
     let known: Vec<_> = state.vms.iter().map(|(id, vm)| (*id, vm.name.clone(), is_in_all(id))).collect();

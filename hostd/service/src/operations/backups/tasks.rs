@@ -89,7 +89,7 @@ pub async fn create_with(writer: &Writer, vm: &str, body: BackupCreateRequest) -
 }
 
 pub(super) async fn only_repository(writer: &Writer) -> Result<String, Problem> {
-    let fold = writer.host.member.read_linearizable().await?;
+    let fold = writer.current_fold().await?;
     let filter = OwnerFilter::of(writer.caller.on(&fold.state, Scope::Site), &fold.state);
     let names = fold.state.repositories.iter().map(|(name, _)| name.as_str());
     match names.filter(|name| filter.shows_repository(name)).collect::<Vec<_>>()[..] {
@@ -113,7 +113,7 @@ pub async fn prune(writer: &Writer, repository: &str) -> Result<WriteResponse, P
 
 pub async fn copy(writer: &Writer, repository: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    let fold = writer.host.member.read_linearizable().await?;
+    let fold = writer.current_fold().await?;
     let repository = super::find_repository(&fold.state, repository)?;
     if fold.state.copy_job(&repository).is_none() {
         let action = format!("run `quorate backup repository set {repository} --copy-from SOURCE --copy-keep COUNTS`");
@@ -126,7 +126,7 @@ pub async fn copy(writer: &Writer, repository: &str) -> Result<WriteResponse, Pr
 /// Both operations replace index files, and no lock keeps the sites that share a repository apart.
 async fn maintain(writer: &Writer, repository: &str, maintenance: Maintenance) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    let (name, fold) = (names::normal(repository), writer.host.member.read_linearizable().await?);
+    let (name, fold) = (names::normal(repository), writer.current_fold().await?);
     if fold.state.repositories.get(&name).is_some_and(|it| !it.maintenance) {
         let why = format!("this site does not maintain repository {name}, and only one site may verify or prune it");
         let action = match fold.state.is_append_only(&name) {

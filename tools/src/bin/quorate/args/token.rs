@@ -8,7 +8,7 @@ use super::{Purpose, parse_duration};
 pub enum TokenCommand {
     /// Create a token and print it; it is shown only once
     ///
-    /// The site stores only the hash of the token.
+    /// The site stores only the hash of the token. A token never exceeds the current roles of the user who creates it.
     #[command(after_help = "Examples:\n  \
          quorate token create --ttl 3h\n  \
          quorate token create --purpose viewer --ttl 30d --description grafana > viewer.token")]
@@ -26,8 +26,12 @@ pub enum TokenCommand {
     /// List tokens, without their secrets
     ///
     /// The list includes browser sessions. An expired session is removed at the next sign-in of any user.
-    #[command(after_help = "Example:\n  quorate token list")]
-    List,
+    #[command(after_help = "Examples:\n  quorate token list\n  quorate token list --limited")]
+    List {
+        /// Only the tokens that are limited or suspended, because their creator lacks some of their rights
+        #[arg(long)]
+        limited: bool,
+    },
     /// Show a token, without its secret
     #[command(after_help = "Example:\n  quorate token show 17")]
     Show { id: String },

@@ -62,6 +62,7 @@ mod physical_network;
 mod power;
 mod project;
 mod provision;
+mod quorum;
 mod recover;
 mod report;
 mod repository;
@@ -174,6 +175,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
     let options = cli.connection.clone().options().map_err(Failure::Usage)?;
     let reads_history = cli.at.is_some();
     let client = Client::new(&options)?;
+    let client = if !reads_history && quorum::is_required(matches) { client.up_to_date() } else { client };
     let project = project::selected(&client, cli.project.as_deref()).await?;
     let client = client.reading_at(cli.at).in_project(cli.project.as_deref());
     if !cli.dry_run {

@@ -45,8 +45,10 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<(), Failure
             output::show(context.format, &created)
         }
         TokenCommand::Show { id } => super::listed::show::<TokenDetails>(context, &id).await,
-        TokenCommand::List => {
-            output::show(context.format, &context.client.get::<List<TokenDetails>>(&["v1", "tokens"], &()).await?)
+        TokenCommand::List { limited } => {
+            let mut tokens: List<TokenDetails> = context.client.get(&["v1", "tokens"], &()).await?;
+            tokens.items.retain(|token| !limited || token.limited.is_some());
+            output::show(context.format, &tokens)
         }
         TokenCommand::Revoke { id } => {
             let response = context.client.token_revoke(TokenId(id)).await?;

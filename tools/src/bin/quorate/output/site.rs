@@ -10,7 +10,7 @@ use hostd_api::read::List;
 use hostd_api::session::SignInLink;
 use hostd_api::site::Membership;
 use hostd_api::status::Status;
-use hostd_api::token::{TokenCreated, TokenDetails, TokenState};
+use hostd_api::token::{TokenCreated, TokenDetails, TokenLimit, TokenState};
 use hostd_api::webhook::WebhookView;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -196,12 +196,21 @@ impl Tabular for List<TokenDetails> {
     }
 }
 
+fn limit_status(limit: &TokenLimit) -> String {
+    let users = limit.by.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    match limit.to {
+        None => format!("suspended: exceeds the roles of {users}"),
+        Some(statemachine::state::TokenPurpose::User) => format!("limited to the roles of {users}"),
+        Some(purpose) => format!("limited to {} by the roles of {users}", name(&purpose)),
+    }
+}
+
 pub(super) fn tokens(tokens: &[TokenDetails], now: Timestamp) -> Table {
     let mut table = Table::with_header(&["ID", "PURPOSE", "STATUS", "EXPIRES", "CREATED", "CREATOR", "NOTE"]);
-    for TokenDetails { token, created_by } in tokens {
+    for TokenDetails { token, created_by, limited } in tokens {
         let status = match (token.status, token.used_by) {
             (TokenState::Used, Some(host)) => format!("used by host {host}"),
-            (status, _) => name(&status),
+            (status, _) => limited.as_ref().map_or_else(|| name(&status), limit_status),
         };
         table.row(vec![
             token.id.to_string(),

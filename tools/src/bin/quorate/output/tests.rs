@@ -83,7 +83,11 @@ fn tokens_show_who_used_them_and_how_long_they_last() {
     };
     let tokens =
         [token(5, TokenState::Valid, None, 1_010_800), token(9, TokenState::Used, Some(HostId(10)), 1_000_060)];
-    let tokens = tokens.map(|token| TokenDetails { token, created_by: statemachine::state::Account::user("ann").ok() });
+    let tokens = tokens.map(|token| TokenDetails {
+        token,
+        created_by: statemachine::state::Account::user("ann").ok(),
+        limited: None,
+    });
     let text = site::tokens(&tokens, now).render();
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[1].starts_with("5   join     valid            in 3h"), "{text}");

@@ -1,0 +1,56 @@
+// The names under which the page shows objects. The user selects an object by its name, but the page writes by ID, and
+// its data may come from a host that lags. So a write carries these names, and the host rejects it if one has changed.
+
+/** The collections whose objects can be renamed. */
+const OBJECT_PATH = /^\/v1\/(vms|hosts|clusters|disks|storage|projects|data-centers|affinity-groups)(?:\/([^/?]+))?(\/[^?]*)?/;
+const UUID = /[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}/g;
+/** Keeps the header within the limit of reverse proxies. The object of the path comes first. */
+const HEADER_MAX_BYTES = 6_000;
+
+type Named = ReadonlyMap<string | number, { name: string }>;
+
+/** The live rows, which take precedence over the responses to reads. */
+let rows: Readonly<Record<string, Named | undefined>> = {};
+/** By `COLLECTION/ID`. */
+const fromReads = new Map<string, string>();
+
+export function showRows({ vms, hosts, clusters }: Record<"vms" | "hosts" | "clusters", Named>): void {
+  rows = { vms, hosts, clusters };
+}
+
+/** Records the names in the response to a read of an object or a list. */
+export function showResponse(path: string, response: unknown): void {
+  const [, collection, , subresource] = OBJECT_PATH.exec(path) ?? [];
+  if (collection === undefined || subresource !== undefined) return;
+  const { item, items = [item] } = response as { item?: unknown; items?: unknown[] };
+  for (const it of items) {
+    const { id, name } = (it ?? {}) as { id?: string | number; name?: string };
+    if (id !== undefined && name !== undefined) fromReads.set(`${collection}/${id}`, name);
+  }
+}
+
+/** After a rename, a name from an earlier read is no longer one that the page shows. */
+export function forgetNames(header: string): void {
+  for (const entry of header.split(",")) fromReads.delete(entry.split("=")[0] ?? "");
+}
+
+function nameOf(object: string): string | undefined {
+  const [collection = "", id = ""] = object.split("/");
+  return (rows[collection]?.get(id) ?? rows[collection]?.get(Number(id)))?.name ?? fromReads.get(object);
+}
+
+/** The value of the header `quorate-expected-names`. `shownAs` overrides the name of the object in the path. */
+export function expectedNames(path: string, body: object, shownAs?: string): string {
+  const [, collection, id] = OBJECT_PATH.exec(path) ?? [];
+  const inPath = id === undefined ? [] : [`${collection ?? ""}/${id}`];
+  const { host, cluster, project } = body as Partial<Record<string, string | number>>;
+  const byNumber = Object.entries({ hosts: host, clusters: cluster, projects: project }).map(([kind, it]) => `${kind}/${it ?? ""}`);
+  const uuids = `${path} ${JSON.stringify(body)}`.match(UUID) ?? [];
+  const byUuid = uuids.flatMap((uuid) => ["vms", "disks", "storage"].map((kind) => `${kind}/${uuid}`));
+  let header = "";
+  for (const object of new Set([...inPath, ...byNumber, ...byUuid])) {
+    const name = (object === inPath[0] ? shownAs : undefined) ?? nameOf(object);
+    if (name !== undefined && header.length < HEADER_MAX_BYTES) header += `,${object}=${encodeURIComponent(name)}`;
+  }
+  return header.slice(1);
+}
