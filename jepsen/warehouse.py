@@ -17,7 +17,7 @@ WITH word AS (
 SELECT vm, at_ms, next_ms FROM word WHERE up AND before IS NOT 1 ORDER BY vm, at_ms
 """
 TOLD = "SELECT vm_id, from_ms, to_ms FROM v1_vm_logged_statuses WHERE status = 'Up' ORDER BY vm_id, from_ms"
-WORDS = ("VmObservedStatus", "VmObservedExit", "VmDesiredChanged", "VmPermitReleased", "VmDeleted")
+WORDS = ("VmObservedStatus", "VmObservedExit", "VmDesiredChanged", "VmPermitReleased", "VmDeleted", "VmShutdownTimedOut")
 
 
 def milliseconds(at: str) -> int:
@@ -31,6 +31,7 @@ def main(events: str, database: str) -> int:
     own.execute("CREATE TABLE said (vm TEXT, seq INTEGER, position INTEGER, at_ms INTEGER, up INTEGER)")
     count = 0
     wanted: dict[str, bool] = {}
+    statuses: dict[str, str] = {}
     with open(events, encoding="utf-8") as lines:
         for line in lines:
             event = json.loads(line)
@@ -39,8 +40,14 @@ def main(events: str, database: str) -> int:
                 data = event["data"]
                 if event["kind"] == "VmDesiredChanged":
                     wanted[data["vm"]] = data["desired"] == "Running"
+                if event["kind"] == "VmObservedStatus":
+                    statuses[data["vm"]] = data["status"]
+                # After a failed shutdown a guest is up without a new status. An evacuated one has been up throughout.
+                if event["kind"] == "VmShutdownTimedOut" and data["purpose"] == "evacuation":
+                    continue
+                has_status = event["kind"] in ("VmObservedStatus", "VmShutdownTimedOut")
                 # One that comes up when it is to stop already never was.
-                is_up = event["kind"] == "VmObservedStatus" and data["status"] == "up" and wanted[data["vm"]]
+                is_up = has_status and statuses.get(data["vm"]) == "up" and wanted[data["vm"]]
                 row = (data["vm"], event["seq"], event["position"], milliseconds(event["at"]), int(is_up))
                 own.execute("INSERT INTO said VALUES (?, ?, ?, ?, ?)", row)
     expected = own.execute(UP).fetchall()

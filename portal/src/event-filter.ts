@@ -13,6 +13,7 @@ export const WARNING_KINDS = [
   "HostRebooted",
   "SiteRecovered",
   "VmObservedUnwell",
+  "VmShutdownTimedOut",
   "RequestFailed",
   "SignInFailed",
   "TotpCodeRejected",

@@ -700,6 +700,20 @@ pub enum Command {
         project: Option<crate::ids::ProjectId>,
         command: Box<CreatingCommand>,
     },
+    /// Shuts a guest down like `VmStop`, or reboots it like `VmReboot`, with a timeout that replaces its host's.
+    VmShutdown {
+        vm: VmId,
+        reboot: bool,
+        timeout_s: u32,
+    },
+    /// The guest still runs `timeout_ms` after the power button was pressed for the desired state of `desired_at`.
+    ReportVmShutdownTimeout {
+        report: ReportId,
+        vm: VmId,
+        epoch: Epoch,
+        desired_at: Seq,
+        timeout_ms: u64,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

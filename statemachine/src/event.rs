@@ -712,6 +712,12 @@ events! {
 
     /// The token that this batch creates is also limited by the roles of this user, who issued the token that created it.
     570 TokenIssuerRecorded level 14 { token: TokenId, user: Account }
+    /// The shutdown in progress has other options than the defaults.
+    550 VmShutdownConfigured level 14 { vm: VmId, options: crate::state::ShutdownOptions }
+    /// The guest did not shut down in time, and keeps running.
+    551 VmShutdownTimedOut level 14 {
+        vm: VmId, host: HostId, counter: u64, purpose: crate::state::ShutdownPurpose, timeout_ms: u64
+    }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -1015,6 +1021,8 @@ impl Event {
             Event::VmClusterChanged(e) => vec![vm(&e.vm), cluster(&e.from), cluster(&e.to)],
             Event::VmMetadataChanged(e) => vec![vm(&e.vm)],
             Event::VmRebootRequested(e) => vec![vm(&e.vm)],
+            Event::VmShutdownConfigured(e) => vec![vm(&e.vm)],
+            Event::VmShutdownTimedOut(e) => vec![vm(&e.vm), host(&e.host)],
             Event::AnnotationsChanged(e) => match e.object {
                 AnnotatedObject::Site => Vec::new(),
                 AnnotatedObject::Vm(id) => vec![vm(&id)],

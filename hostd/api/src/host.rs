@@ -119,6 +119,9 @@ impl LeavingGuest {
                         false,
                     ),
                 },
+                EvacuationAction::Restarts if state.has_evacuation_timed_out(vm) => {
+                    (statemachine::reasons::evacuation_shutdown_timed_out(&known.name), true)
+                }
                 EvacuationAction::Restarts => ("it shuts down and restarts on another host".to_owned(), false),
                 EvacuationAction::Stays(why) => (why, true),
             };

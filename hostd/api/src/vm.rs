@@ -200,6 +200,18 @@ pub struct VmStop {
     #[serde(default = "shutdown")]
     #[schema(value_type = String, example = "shutdown")]
     pub mode: StopMode,
+    /// The seconds after which a shutdown fails and the guest keeps running. Default: `shutdown_ms` of its host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_s: Option<u32>,
+    /// Starts the VM again after its shutdown, like `POST /v1/vms/{id}/reboot`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reboot: bool,
+}
+
+impl VmStop {
+    pub fn new(mode: StopMode) -> VmStop {
+        VmStop { mode, timeout_s: None, reboot: false }
+    }
 }
 
 fn shutdown() -> StopMode {
@@ -335,10 +347,24 @@ pub struct VmView {
     /// The guest is shutting down, and starts again afterwards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rebooting: bool,
+    /// Present if the last shutdown of the running guest has timed out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub failed_shutdown: Option<FailedShutdownView>,
     /// The dedicated CPUs and the NUMA nodes of the guest on its host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub pinning: Option<Pinning>,
+}
+
+/// A shutdown that has timed out. It still takes effect if the guest powers itself off within an hour.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailedShutdownView {
+    pub timeout_ms: u64,
+    #[schema(value_type = u64)]
+    pub at: Seq,
+    #[schema(value_type = String, format = DateTime)]
+    pub time: Timestamp,
 }
 
 /// Restart backoff after unexpected exits in quick succession.
@@ -482,6 +508,11 @@ impl VmView {
             created: times.created_ms.map(time::of_ms),
             started: times.started_ms.map(time::of_ms),
             rebooting: state.reboots.contains(&id),
+            failed_shutdown: state.failed_shutdowns.get(&id).map(|failed| FailedShutdownView {
+                timeout_ms: failed.timeout_ms,
+                at: failed.at,
+                time: time::of_ms(failed.at_ms),
+            }),
             pinning: host.and_then(|host| state.pinnings.get(&(host, id))).cloned(),
         }
     }

@@ -149,7 +149,7 @@ pub struct Timers {
     /// unreachable.
     pub suspect_ms: u64,
     pub lost_ms: u64,
-    /// A guest that ignores the power button for this long is powered off.
+    /// The default timeout of a guest shutdown. The guest is then powered off only if its host is shutting down.
     pub shutdown_ms: u64,
 }
 

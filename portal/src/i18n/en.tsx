@@ -79,7 +79,7 @@ const byCode = (sentences: Record<string, string>): Record<string, string | unde
 
 const EXITS: Record<string, string> = {
   guest_powered_off: "the guest shut down",
-  powered_off: "powered off on request",
+  powered_off: "powered off without a shutdown",
   guest_fault: "the guest crashed",
   start_failed: "failed to start",
   lost: "the VMM exited unexpectedly",

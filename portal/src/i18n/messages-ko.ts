@@ -41,6 +41,8 @@ export const messagesInKorean: MessageCatalog = {
   "vm-waits": ({ vm, why }) => `${vm} 가상 머신이 호스트를 기다립니다${detail(why)}. 가능해지면 자동으로 시작합니다.`,
   "vm-host-silent": ({ host }) =>
     `${host} 호스트가 응답하지 않습니다. 가상 머신이 해당 호스트에서 아직 실행 중일 수 있습니다: \`quorate host show ${host}\``,
+  "vm-shutdown-failed": () =>
+    "게스트가 제한 시간 안에 종료되지 않았으며 아직 종료 중일 수 있습니다. 강제로 끄면 저장하지 않은 데이터가 손실됩니다.",
   "vm-paused": () => "사용자 요청으로 일시 정지되었습니다. 계속하려면 “재개”를 선택하십시오.",
   "vm-without-lease": () => "호스트와 리더의 연결이 끊어져 중복 실행을 막기 위해 일시 정지되었습니다. 연결이 복구되면 자동으로 재개됩니다.",
   "vm-disk-full": ({ disk, why }) => `${disk} 디스크의 공간이 부족합니다${detail(why)}. 공간이 확보되면 자동으로 재개됩니다.`,

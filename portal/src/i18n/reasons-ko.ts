@@ -1044,6 +1044,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "evacuation-local-disk": "로컬 스토리지 도메인에 디스크가 있습니다. 새 호스트로 복사하려면: `quorate vm migrate {vm}`",
   "evacuation-nested": "중첩 가상화를 사용하여 마이그레이션할 수 없습니다; `quorate vm stop {vm}`",
   "evacuation-paused-on-error": "오류로 일시 정지되어 마이그레이션할 수 없습니다; `quorate vm show {vm}`",
+  "evacuation-shutdown-timed-out":
+    "게스트가 제한 시간 안에 종료되지 않았습니다. 콘솔에서 종료하거나 강제로 끈 후 다시 시작하십시오: `quorate vm stop {vm} --power-off`",
   "host-in-maintenance": "유지 보수 중",
   "host-incoming-migrations": "이미 게스트 {count}개가 이 호스트로 마이그레이션 중",
   "host-is-source": "현재 실행 중인 호스트",
@@ -1329,6 +1331,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "sata-disk-invalid": "{disk}: SATA 디스크는 쓰기 가능하고 블록 크기가 512여야 합니다. virtio 또는 scsi 버스를 사용하십시오",
   "secure-boot-vcpu-limit": "보안 부팅에는 vCPU {vcpus}개가 너무 많습니다. 1~{max}개를 사용하십시오; `--secure-boot false`",
   "setting-out-of-range": "{setting} {value}: 범위를 벗어났습니다. {min}부터 {max}까지 사용하십시오",
+  "shutdown-timed-out": "게스트가 제한 시간 안에 종료되지 않아 계속 실행 중입니다",
   "slot-unavailable": "{slot}: 이미 사용 중이거나 1에서 {max} 사이가 아닙니다",
   "smbios-uuid-in-use": "{uuid}: {vm} 가상 머신이 사용 중입니다. 다른 UUID를 지정하거나 그 가상 머신을 먼저 변경하십시오",
   "smbios-uuid-reserved": "{uuid}: SMBIOS에서 UUID 없음을 뜻합니다. 다른 UUID를 지정하십시오",

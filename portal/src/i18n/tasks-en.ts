@@ -26,6 +26,7 @@ const kinds: Record<TaskOperation, string> = {
   site_upgrade: "Upgrade site",
   migration: "Migrate VM",
   suspend: "Suspend VM",
+  shutdown: "Shut down VM",
   host_upgrade: "Upgrade host",
   host_network: "Change host network",
   power_on: "Power on host",

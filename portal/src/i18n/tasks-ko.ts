@@ -40,6 +40,7 @@ export const tasksInKorean: typeof tasksInEnglish = {
     site_upgrade: "사이트 업그레이드",
     migration: "가상 머신 마이그레이션",
     suspend: "가상 머신 절전",
+    shutdown: "가상 머신 종료",
     host_upgrade: "호스트 업그레이드",
     host_network: "호스트 네트워크 변경",
     power_on: "호스트 전원 켜기",

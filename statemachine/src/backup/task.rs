@@ -152,6 +152,13 @@ impl State {
         self.snapshots_of(vm).into_iter().find(|(_, it)| it.is_checkpoint() && it.name == name)
     }
 
+    /// Whether the VM has been down since before this task, which a checkpoint after a power-off does not show.
+    pub fn has_been_down_since(&self, task: Seq, id: VmId) -> bool {
+        self.vms.get(&id).is_some_and(|vm| {
+            self.held_spec(&id, vm).is_none() && vm.last_exit.as_ref().is_none_or(|exit| exit.at <= task)
+        })
+    }
+
     /// The volumes that the task reads. `None` if its checkpoint or its object no longer exists.
     pub(crate) fn volumes_of_task(&self, id: Seq, task: &BackupTask) -> Option<Vec<VolumeId>> {
         match (self.object_of_task(id), task.work.vm()) {

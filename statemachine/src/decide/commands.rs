@@ -5,7 +5,7 @@ use super::table::command_table;
 use super::{
     Context, Decided, affinity, annotations, audit, auth, chosen_id, cluster, composite, custom_role, data_center,
     devices, directory_sync, fencing, host, instance_type, metadata, migration, network, pinning, power, project,
-    quota, reboot, recover, run_once, session, site, spm, storage, suspension, upgrade, users, validate, vm, webhook,
+    quota, reboot, recover, run_once, session, shutdown, site, spm, storage, suspension, upgrade, users, validate, vm, webhook,
 };
 use crate::command::{Command, InventoryCommand, NewObject, PlacementCommand, PreflightFailure, VmSubject};
 use crate::reasons;
@@ -163,6 +163,10 @@ command_table! {
         isolation change(*vm, |spec| settings.over(spec))
         => run_once::start(&with_objections(context, objections)?, *vm, *host, settings, initialization);
     VmStop { vm, mode }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::stop(context, *vm, *mode);
+    VmShutdown { vm, reboot, timeout_s }: level 14, role Operator, permission VmPower, scope vm(*vm)
+        => shutdown::with_timeout(context, *vm, *reboot, *timeout_s);
+    ReportVmShutdownTimeout { report, vm, epoch, desired_at, timeout_ms }: level 14, role Host(report.host)
+        => shutdown::report_timeout(context, report, *vm, *epoch, *desired_at, *timeout_ms);
     VmReset { vm }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::reset(context, *vm);
     VmPause { vm, paused }: level 1, role Operator, permission VmPower, scope vm(*vm)
         => vm::pause(context, *vm, *paused);

@@ -41,6 +41,7 @@ mod release;
 mod resize;
 mod run_once;
 mod session;
+mod shutdown;
 mod site;
 mod site_restore;
 mod size_limit;

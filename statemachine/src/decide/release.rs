@@ -4,7 +4,7 @@
 //!
 //! A suspended guest releases its permit without an exit: see [`super::suspension`].
 
-use super::{Context, migration, suspension};
+use super::{Context, migration, shutdown, suspension};
 use crate::evacuation;
 use crate::event::{Event, ReleaseEvidence, VmDesiredChanged, VmObservedExit, VmPermitReleased};
 use crate::state::{AbortReason, Desired, ExitReason, Permit, StopMode, Vm};
@@ -26,6 +26,10 @@ impl Context<'_> {
         events.extend(suspension::abort(self.state, vm, aborted));
         events.push(end.into());
         events.push(VmPermitReleased { vm, epoch, evidence }.into());
+        if let Some(completion) = shutdown::complete_late(self, vm, reason) {
+            events.extend(completion);
+            return events;
+        }
         // A guest that was stopped for a host shutdown or an evacuation should still run, unless that host is
         // permanently gone.
         let in_order = |permit: Permit| self.state.shutdowns.get(&host) == Some(&permit.boot);

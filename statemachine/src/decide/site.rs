@@ -34,7 +34,7 @@ use crate::state::{
 ///   of the CPU models; networks; guaranteed memory and memory policies; CPU pinning and NUMA nodes.
 /// - 13: cloud-init settings and unattend files for one run; host devices; host capabilities; options of hosts'
 ///   interfaces; failover profiles.
-/// - 14: the additions of release 0.5.
+/// - 14: bindings of disk paths; shutdowns that time out; copies of keys; the issuers of tokens.
 ///
 /// A tagged field of a VM, a disk or a NIC with a higher level raises it.
 pub const FEATURE_LEVEL: u32 =

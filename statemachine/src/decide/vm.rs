@@ -8,7 +8,7 @@ use super::chosen_id::ChosenId;
 use super::context::{migration_in_progress, running, wrong_state};
 use super::host_device::booking;
 use super::storage::attach;
-use super::{Context, Decided, affinity, devices, migration, network, pinning, run_once, suspension, validate};
+use super::{Context, Decided, affinity, devices, migration, network, pinning, run_once, shutdown, suspension, validate};
 use crate::command::{ReportId, VmChange, VmSchedulingChange, VmSubject};
 use crate::event::{
     Event, ReleaseEvidence, VmDefined, VmDeleted, VmDesiredChanged, VmDesiredPause, VmDesiredReset,
@@ -144,12 +144,15 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
             RunStrategy::Halted => Some(Desired::Stopped(StopMode::Shutdown)),
             RunStrategy::Manual => None,
         };
-        if let Some(desired) = desired.filter(|desired| changes_desired(context.state, vm, known, *desired)) {
+        if let Some(desired) = desired.filter(|desired| changes_desired(context, vm, known, *desired)) {
             if matches!(desired, Desired::Stopped(_)) {
                 events.extend(migration::abort(context.state, vm, AbortReason::Cancelled));
                 events.extend(suspension::abort(context.state, vm, AbortReason::Cancelled));
             }
             events.push(VmDesiredChanged { vm, desired }.into());
+        }
+        if run_strategy == RunStrategy::Halted {
+            events.extend(shutdown::retain_options(context, vm, known, true));
         }
     }
     events.extend(super::resize::hotplug_event(context, vm, &change.spec, &events));
@@ -257,13 +260,13 @@ pub(super) fn other_vm_with_uuid(state: &State, vm: VmId, uuid: Uuid) -> Option<
 }
 
 /// Whether `desired` changes the desired state. A shutdown request does not override a power-off, but ends a reboot.
-fn changes_desired(state: &State, id: VmId, vm: &Vm, desired: Desired) -> bool {
+fn changes_desired(context: &Context<'_>, id: VmId, vm: &Vm, desired: Desired) -> bool {
     let settled = match (vm.desired, desired) {
-        (Desired::Running, Desired::Running) => true,
+        (Desired::Running, Desired::Running) => !shutdown::has_overdue_stop(context, id),
         (Desired::Stopped(_), Desired::Stopped(StopMode::Shutdown)) => true,
         (before, now) => before == now,
     };
-    !settled || state.reboots.contains(&id)
+    !settled || context.state.reboots.contains(&id)
 }
 
 pub(super) fn delete(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {
@@ -311,6 +314,9 @@ pub(super) fn want_running(context: &Context<'_>, vm: VmId) -> Result<Decided, R
         events.push(VmRunStrategyChanged { vm, run_strategy: RunStrategy::Always }.into());
     }
     match (known.permit, known.desired) {
+        (Some(_), Desired::Running) if shutdown::has_overdue_stop(context, vm) => {
+            events.push(VmDesiredChanged { vm, desired: Desired::Running }.into());
+        }
         (Some(_), Desired::Running) => return Ok(Decided::nothing()),
         (Some(_), Desired::Stopped(_)) if context.state.reboots.contains(&vm) => return Ok(Decided::nothing()),
         (Some(_), Desired::Stopped(_)) => {
@@ -398,9 +404,12 @@ pub(super) fn stop(context: &Context<'_>, vm: VmId, mode: StopMode) -> Result<De
     }
     let desired = Desired::Stopped(mode);
     let down_already = known.permit.is_none() && matches!(known.desired, Desired::Stopped(_));
-    if changes_desired(context.state, vm, known, desired) && !down_already {
+    if changes_desired(context, vm, known, desired) && !down_already {
         events.extend(migration::abort(context.state, vm, AbortReason::Cancelled));
         events.push(VmDesiredChanged { vm, desired }.into());
+        if mode == StopMode::Shutdown {
+            events.extend(shutdown::retain_options(context, vm, known, false));
+        }
     }
     Ok(Decided::many(events))
 }
@@ -415,12 +424,13 @@ pub(super) fn reset(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
     Ok(Decided::one(VmDesiredReset { vm }))
 }
 
-/// Resets a guest whose host reports a failed liveness probe. A paused guest is not expected to respond.
+/// Resets a guest whose host reports a failed liveness probe. A paused guest is not expected to respond, nor is one
+/// that may still be shutting down.
 pub(super) fn event(context: &Context<'_>, vm: VmId, epoch: Epoch, detail: &str) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
     let Some(permit) = known.permit.filter(|permit| permit.epoch == epoch) else { return Err(Rejection::StaleReport) };
     let is_up = known.observed.is_some_and(|observed| observed.status == GuestStatus::Up);
-    if !is_up || known.desired != Desired::Running {
+    if !is_up || known.desired != Desired::Running || shutdown::overdue(context, vm).is_some() {
         return Err(Rejection::StaleReport);
     }
     validate::text("detail", detail, validate::DETAIL_MAX)?;

@@ -186,6 +186,11 @@ pub(super) fn fenced(state: &mut State, e: &event::HostFenced, at: At) {
 }
 
 pub(super) fn maintenance_requested(state: &mut State, e: &event::HostMaintenanceRequested) {
+    // Each maintenance gives the guests the full time to shut down.
+    let guests = state.permits_on(e.host).map(|(vm, ..)| vm);
+    for vm in guests.filter(|vm| state.has_evacuation_timed_out(*vm)).collect::<Vec<_>>() {
+        state.failed_shutdowns.remove(&vm);
+    }
     state.hosts.update(&e.host, |host| host.administrative = AdministrativeState::Maintenance);
 }
 

@@ -158,7 +158,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmSpecChanged(e) => vm::spec_changed(state, e),
         Event::VmRunOnceChanged(e) => vm::run_once_changed(state, e),
         Event::VmRunOnceInitialized(e) => vm::run_once_initialized(state, e),
-        Event::VmRunStrategyChanged(e) => state.vms.update(&e.vm, |vm| vm.run_strategy = e.run_strategy),
+        Event::VmRunStrategyChanged(e) => vm::run_strategy_changed(state, e),
         Event::VmGenerationChanged(e) => state.vm_generations.insert(e.vm, e.generation),
         Event::VmDeleted(e) => vm::deleted(state, e),
         Event::VmSchedulingChanged(e) if e.scheduling == VmScheduling::default() => {
@@ -286,6 +286,8 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmClusterChanged(e) => inventory::vm_moved(state, e),
         Event::VmMetadataChanged(e) => inventory::metadata_changed(state, e),
         Event::VmRebootRequested(e) => state.reboots.insert(e.vm, ()),
+        Event::VmShutdownConfigured(e) => state.shutdown_options.insert(e.vm, e.options),
+        Event::VmShutdownTimedOut(e) => vm::shutdown_timed_out(state, e, at),
         Event::ExternalEventRecorded(e) => inventory::external_event_recorded(state, e, at),
         Event::AnnotationsChanged(e) => inventory::annotations_changed(state, e),
         Event::DiskClusterAssigned(e) => {

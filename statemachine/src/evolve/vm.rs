@@ -6,8 +6,8 @@ use super::{At, affinity, devices, host, inventory, suspension, usage};
 use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{
-    Cpu, Desired, EntryOwner, Exit, ExitReason, GuestStatus, MigrationPhase, Observed, Permit, RunStrategy, Scope,
-    State, StopMode, Vm, VmSpec,
+    Cpu, Desired, EntryOwner, Exit, ExitReason, FailedShutdown, GuestStatus, MigrationPhase, Observed, Permit, RunStrategy, Scope,
+    ShutdownPurpose, State, StopMode, Vm, VmSpec,
 };
 
 pub(super) fn defined(state: &mut State, e: &event::VmDefined, at: At) {
@@ -135,11 +135,29 @@ pub(super) fn import_progressed(state: &mut State, e: &event::VmImportProgressed
 
 pub(super) fn desired_changed(state: &mut State, e: &event::VmDesiredChanged, at: At) {
     state.reboots.remove(&e.vm);
+    state.shutdown_options.remove(&e.vm);
+    state.failed_shutdowns.remove(&e.vm);
     state.setbacks.remove(&e.vm);
     state.vms.update(&e.vm, |vm| {
         vm.desired = e.desired;
         vm.desired_at = at.seq;
     });
+}
+
+pub(super) fn run_strategy_changed(state: &mut State, e: &event::VmRunStrategyChanged) {
+    state.vms.update(&e.vm, |vm| vm.run_strategy = e.run_strategy);
+    // The late completion of an earlier shutdown must not override this choice.
+    if state.failed_shutdowns.get(&e.vm).is_some_and(|failed| failed.purpose == ShutdownPurpose::Halt) {
+        state.failed_shutdowns.update(&e.vm, |failed| failed.purpose = ShutdownPurpose::Stop);
+    }
+}
+
+pub(super) fn shutdown_timed_out(state: &mut State, e: &event::VmShutdownTimedOut, at: At) {
+    host::record_report(state, e.host, e.counter);
+    // A host skips a reset that a stop has overtaken, and must not catch up on it now.
+    state.vms.update(&e.vm, |vm| vm.reset_at = None);
+    let failed = FailedShutdown { purpose: e.purpose, timeout_ms: e.timeout_ms, at: at.seq, at_ms: at.at_ms };
+    state.failed_shutdowns.insert(e.vm, failed);
 }
 
 pub(super) fn permit_granted(state: &mut State, e: &event::VmPermitGranted, at: At) {

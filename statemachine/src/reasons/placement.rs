@@ -67,6 +67,9 @@ reasons! {
     evacuation_nested(vm: Word) = "it uses nested virtualization and cannot be migrated; run `quorate vm stop {vm}`";
     evacuation_paused_on_error(vm: Word) =
         "it is paused on an error and cannot be migrated; see `quorate vm show {vm}`";
+    evacuation_shutdown_timed_out(vm: Word) =
+        "its guest did not shut down in time; shut it down from its console, or run `quorate vm stop {vm} --power-off` \
+         and start it";
     HOST_IN_MAINTENANCE = "in maintenance";
     host_incoming_migrations(count: Word) = "{count} guests are already migrating to it";
     HOST_IS_SOURCE = "the guest already runs there";

@@ -118,6 +118,7 @@ reasons! {
         "{vcpus} is too many for Secure Boot; use 1 to {max}, or `--secure-boot false`";
     setting_out_of_range(setting: Word, value: Word, min: Word, max: Word) =
         "{setting} {value} is out of range; use {min} to {max}";
+    SHUTDOWN_TIMED_OUT = "the guest did not shut down in time, and keeps running";
     slot_unavailable(slot: Word, max: Word) = "{slot} is already in use, or not in the range 1 to {max}";
     smbios_uuid_in_use(uuid: Word, vm: Text) =
         "{uuid} is in use by VM {vm}; specify another UUID, or change that VM first";

@@ -459,4 +459,8 @@ maps! {
     EncryptedDisk: encrypted_disks as "encrypted_disk", DiskId => () [cascade Disk];
     /// The users other than its creator who issued the tokens with which a token was created. Level 14.
     TokenIssuers: token_issuers as "token_issuers", TokenId => BTreeSet<Account> [cascade Token];
+    /// Level 14.
+    ShutdownOptions: shutdown_options as "shutdown_options", VmId => super::ShutdownOptions [cascade Permit];
+    /// An entry stays until the desired state changes or the guest exits. Level 14.
+    FailedShutdown: failed_shutdowns as "failed_shutdown", VmId => super::FailedShutdown [cascade Permit];
 }

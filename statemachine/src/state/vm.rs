@@ -175,6 +175,11 @@ pub enum ExitReason {
     HostFenced,
 }
 
+impl Exit {
+    /// The detail of the `PoweredOff` exit of a permit whose guest never ran.
+    pub const NOT_STARTED: &str = "stopped before it was started";
+}
+
 impl ExitReason {
     pub(crate) fn feature_level(self) -> u32 {
         match self {

@@ -37,7 +37,7 @@ pub enum SnapshotKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
-    /// The guest was down.
+    /// The guest had shut down, or had never run.
     Stopped,
     /// The guest agent had frozen the file systems.
     Frozen,

@@ -222,7 +222,7 @@ impl World {
             let (checkpoint, result) =
                 (state.checkpoint_of(task, self.vm).unwrap().1, stored(self.backups.len() as u64));
             let claim = state.replicas.get(&self.vm).filter(|it| !it.is_following()).map_or(0, |it| it.claim.number);
-            let was_running = checkpoint.consistency != Consistency::Stopped;
+            let was_running = checkpoint.consistency != Consistency::Stopped && !state.has_been_down_since(task, self.vm);
             self.backups.push(Backup {
                 site: state.site_id(),
                 point: RecoveryPoint { backup: result.id.clone(), claim, at_ms: checkpoint.at_ms, was_running },
@@ -334,6 +334,50 @@ fn a_vm_runs_on_one_site_and_loses_only_what_an_unplanned_failover_has_announced
     }
     println!("{moves} failovers");
     assert!(moves >= 2 * seeds, "only {moves} failovers");
+}
+
+#[test]
+fn a_planned_failover_is_declined_if_the_guest_does_not_shut_down() {
+    let mut world = World::new(0);
+    let vm = world.vm;
+    world.has_faults = false;
+    world.sites[0].cluster.start("db").unwrap();
+    world.submit(0, Actor::Root, BackupCommand::Create { vm, repository: VAULT.into(), schedule: None });
+    let is_handing_over = |world: &World| matches!(world.role(0), ReplicaRole::HandingOver { .. });
+    for step in (0..2 * STEPS).cycle().take(1000) {
+        if !is_handing_over(&world) {
+            world.step((step / STEPS) as usize, step % STEPS);
+            world.submit(1, Actor::Root, StandbyCommand::Failover { vms: [vm].into(), source_is_off: false });
+        }
+    }
+    assert!(is_handing_over(&world));
+    let cluster = &mut world.sites[0].cluster;
+    let (report, epoch) = (cluster.report(HOST), cluster.permit("db").epoch);
+    let desired_at = cluster.fold.state.vms.get(&vm).unwrap().desired_at;
+    let timeout = Command::ReportVmShutdownTimeout { report, vm, epoch, desired_at, timeout_ms: 1 };
+    assert!(world.submit(0, Actor::Host, timeout));
+    let state = world.state(0);
+    assert_eq!((world.role(0), state.vms.get(&vm).unwrap().desired), (ReplicaRole::Primary, Desired::Running));
+    assert!(state.replicas.get(&vm).unwrap().error.as_ref().unwrap().contains("did not shut down"));
+    world.sites[0].cluster.exit("db", ExitReason::GuestPoweredOff);
+    assert!(world.state(0).vms.get(&vm).unwrap().waits(), "a guest that was only slow starts again");
+}
+
+#[test]
+fn a_backup_after_a_power_off_is_crash_consistent_and_starts_no_standby() {
+    for (reason, expected) in
+        [(ExitReason::GuestPoweredOff, Consistency::Stopped), (ExitReason::PoweredOff, Consistency::Crash)]
+    {
+        let mut world = World::new(0);
+        let vm = world.vm;
+        world.has_faults = false;
+        world.sites[0].cluster.start("db").unwrap();
+        world.sites[0].cluster.exit("db", reason);
+        world.submit(0, Actor::Root, BackupCommand::Create { vm, repository: VAULT.into(), schedule: None });
+        (0..5 * STEPS).for_each(|step| world.step(0, step % STEPS));
+        assert_eq!(world.state(0).snapshots_of(vm)[0].1.consistency, expected);
+        assert!(!world.backups[0].point.was_running);
+    }
 }
 
 /// The log of the first site is restored from every point of a planned failover, whose end it may lack.

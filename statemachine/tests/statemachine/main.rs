@@ -61,6 +61,7 @@ mod rules;
 mod run_once_rules;
 mod security_group_rules;
 mod session_rules;
+mod shutdown_rules;
 mod simulation_rules;
 mod site_restore_rules;
 mod storage_simulation;

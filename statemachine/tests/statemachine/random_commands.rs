@@ -268,6 +268,8 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "VmMetadataChanged",
         "AnnotationsChanged",
         "VmRebootRequested",
+        "VmShutdownConfigured",
+        "VmShutdownTimedOut",
         "DiskClusterAssigned",
         "DataCenterChanged",
         "DataCenterRemoved",

@@ -177,6 +177,8 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::ReportVmExited { report, vm, epoch, reason: ExitReason::Lost, detail: text() },
         Command::ReportVmGuest { report, vm, epoch, facts: GuestFacts::default().into() },
         Command::ReportVmReleaseClass { report, vm, epoch, release: ReleaseClass::Lease },
+        Command::VmShutdown { vm, reboot: false, timeout_s: 600 },
+        Command::ReportVmShutdownTimeout { report, vm, epoch, desired_at: statemachine::Seq(1), timeout_ms: 60_000 },
         Command::ReportVmDiskFault { report, vm, epoch, fault: None },
         Command::ReportVmDevice { report, vm, epoch, device: text(), word: DeviceReport::Plugged },
         Command::ReportMigrationProgress { report, vm, migration, progress: MigrationProgress::default() },

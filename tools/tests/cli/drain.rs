@@ -41,4 +41,6 @@ fn with_kvm_with_seabios_the_quorum_outlasts_a_guest_that_shuts_down_with_the_si
     n1.restart();
     n3.restart();
     until("the exit is in the log", || n3.json("vm show db")["item"]["last_exit"]["reason"] == "guest_powered_off");
+    // The cleanup would wait for this stop after it has ended the quorum.
+    n3.ok("vm stop db --power-off --wait");
 }

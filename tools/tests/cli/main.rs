@@ -42,6 +42,7 @@ mod releases;
 mod removed_host;
 mod request_hashes;
 mod rust_client;
+mod shutdown;
 mod site;
 mod site_certificate;
 mod storage;

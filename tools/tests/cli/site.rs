@@ -87,7 +87,7 @@ impl TestDir {
         (host, ovirt)
     }
 
-    fn configured_host(&self, name: &str, address: &str, settings: &str) -> Host {
+    pub fn configured_host(&self, name: &str, address: &str, settings: &str) -> Host {
         let home = self.path(name);
         run_with_port_lock(testsite("configure").arg(&home).args([address, settings]));
         let host = Host { dir: self.0.path().to_owned(), name: name.to_owned(), process: spawn(&home) };

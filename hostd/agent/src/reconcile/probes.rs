@@ -115,13 +115,15 @@ impl Prober {
         must_respond().then_some((round, failure))
     }
 
-    /// Whether the guest is up, and neither migrating nor being stopped. A guest that stops for an evacuation or with
-    /// its host keeps the desired state `Running`.
+    /// Whether the guest is up, and neither migrating nor being stopped. A guest that stops for an evacuation, with its
+    /// host or after a shutdown timeout has the desired state `Running`.
     fn is_meant_to_run(&self, vm: VmId) -> bool {
         let fold = self.cluster.fold();
         let state = &fold.state;
         let Some(known) = state.vms.get(&vm) else { return false };
+        let now_ms = self.cluster.platform().clock.wall_ms();
         let is_stopping = known.desired != Desired::Running
+            || state.failed_shutdowns.get(&vm).is_some_and(|failed| failed.may_complete(now_ms))
             || evacuation::is_evicted(state, vm, known)
             || self.going_down.borrow().contains(&vm);
         let is_up = known.observed.is_some_and(|observed| observed.status == GuestStatus::Up);

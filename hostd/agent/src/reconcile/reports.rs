@@ -58,6 +58,9 @@ impl PendingReport {
             GuestReport::DiskFault(fault) => Command::ReportVmDiskFault { report, vm, epoch, fault },
             GuestReport::Facts(facts) => Command::ReportVmGuest { report, vm, epoch, facts },
             GuestReport::ReleaseClass(release) => Command::ReportVmReleaseClass { report, vm, epoch, release },
+            GuestReport::ShutdownTimeout { desired_at, timeout_ms } => {
+                Command::ReportVmShutdownTimeout { report, vm, epoch, desired_at, timeout_ms }
+            }
         }
     }
 }

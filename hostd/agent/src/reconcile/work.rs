@@ -428,7 +428,7 @@ async fn renounce(launcher: Launcher, vm: VmId, permit: Permit) -> WorkResult {
     };
     match renounced {
         Some(Ok(true)) => {
-            let detail = "stopped before it was started".to_owned();
+            let detail = statemachine::state::Exit::NOT_STARTED.to_owned();
             let ended = GuestExit { reason: ExitReason::PoweredOff, detail };
             WorkResult::Ended { epoch: permit.epoch, release: permit.release, ended }
         }

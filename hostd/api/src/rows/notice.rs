@@ -40,6 +40,15 @@ pub(super) fn of_vm(scene: &RowInputs, id: VmId, vm: &Vm, status: VmStatus) -> O
             Some(Message::new("vm-host-silent", [name(), ("host", host)], text))
         }
         VmStatus::Paused => pause_notice(scene, id, vm),
+        VmStatus::Up => {
+            state.failed_shutdowns.get(&id).filter(|failed| failed.may_complete(scene.fold.stamp.at_ms))?;
+            let text = format!(
+                "the guest did not shut down in time, and may still be doing so; to force it off, which loses unsaved \
+                 data, run `quorate vm stop {} --power-off`",
+                vm.name
+            );
+            Some(Message::new("vm-shutdown-failed", [name()], text))
+        }
         _ => None,
     }
 }

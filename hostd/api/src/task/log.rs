@@ -164,7 +164,7 @@ fn task_event(batch: &Batch, event: &Event) -> Option<TaskEvent> {
 
 /// The task that `event` starts or ends.
 fn changed_task(seq: Seq, event: &Event) -> Option<TaskView> {
-    use TaskKind::{Backup, Drill, HostNetwork, HostUpgrade, Power, Suspend};
+    use TaskKind::{Backup, Drill, HostNetwork, HostUpgrade, Power, Shutdown, Suspend};
     let (on_vm, on_host) = (TaskView::on_vm, TaskView::on_host);
     Some(match event {
         Event::JobOrdered(e) => TaskView::job(e.job.0, e.definition.kind, &e.definition.subject, job_vm(&e.definition)),
@@ -191,6 +191,7 @@ fn changed_task(seq: Seq, event: &Event) -> Option<TaskView> {
         Event::SuspensionStarted(e) => on_vm(Suspend, seq.0, e.vm),
         Event::SuspensionCompleted(e) => on_vm(Suspend, e.suspension.0, e.vm).with_result(None),
         Event::SuspensionAborted(e) => aborted(on_vm(Suspend, e.suspension.0, e.vm), e.reason, &e.detail),
+        Event::VmShutdownTimedOut(e) => on_vm(Shutdown, seq.0, e.vm).with_result(Some(reasons::SHUTDOWN_TIMED_OUT)),
         Event::HostUpgradeBegan(e) => on_host(HostUpgrade, seq, e.host),
         Event::HostUpgradeEnded(e) => on_host(HostUpgrade, e.order, e.host).with_result(e.failure.as_deref()),
         Event::HostNetworkChangeRequested(e) => on_host(HostNetwork, seq, e.host),

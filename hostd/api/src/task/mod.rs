@@ -25,7 +25,8 @@ pub use self::log::TaskLog;
 /// The stored failures of operations that a user canceled.
 const CANCELED: [&str; 2] = [statemachine::reasons::JOB_CANCELED, "it was canceled"];
 
-/// The type of a task. A restore is a `job`, and `maintenance` verifies or prunes a backup repository.
+/// The type of a task. A restore is a `job`, and `maintenance` verifies or prunes a backup repository. A `shutdown`
+/// is listed only if it has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskKind {
@@ -39,12 +40,13 @@ pub enum TaskKind {
     HostUpgrade,
     HostNetwork,
     Power,
+    Shutdown,
 }
 
 impl TaskKind {
-    pub const ALL: [TaskKind; 10] = {
+    pub const ALL: [TaskKind; 11] = {
         use TaskKind::*;
-        [Job, Backup, Maintenance, Drill, Migration, Suspend, SiteUpgrade, HostUpgrade, HostNetwork, Power]
+        [Job, Backup, Maintenance, Drill, Migration, Suspend, SiteUpgrade, HostUpgrade, HostNetwork, Power, Shutdown]
     };
 
     pub fn name(self) -> &'static str {
@@ -59,6 +61,7 @@ impl TaskKind {
             TaskKind::HostUpgrade => "host_upgrade",
             TaskKind::HostNetwork => "host_network",
             TaskKind::Power => "power",
+            TaskKind::Shutdown => "shutdown",
         }
     }
 }

@@ -28,6 +28,9 @@ pub const CLUSTER_KEY: &str = "cluster_id";
 
 /// The key in [`Manifest::definition`] that is `true` if a disk was encrypted, so that a restore encrypts the disks too.
 pub const ENCRYPTED_KEY: &str = "encrypted";
+/// The key in [`Manifest::definition`] that is `true` if the VM was down although the consistency is `crash`, so that a
+/// failover does not start it.
+pub const WAS_DOWN_KEY: &str = "was_down";
 
 /// A text that `Debug` does not print.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

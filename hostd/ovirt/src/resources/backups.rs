@@ -4,6 +4,7 @@ use hostd_api::storage::SnapshotView;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use statemachine::storage::{Consistency, SnapshotKind};
+use statemachine::view::VmStatus;
 
 use super::snapshots;
 use super::transfers::Source;
@@ -159,7 +160,8 @@ async fn add(call: Call) -> Result<String> {
     if from.is_some_and(|from| earlier.iter().all(|it| it.snapshot.id.0 != from || it.phase() == "failed")) {
         return Err(input.invalid("from_checkpoint_id", "is not a checkpoint of the VM; make a full backup"));
     }
-    let requires_consistency = input.is_set("?require_consistency")?;
+    // As in oVirt, the option concerns only the freeze of a running guest, not how a stopped one has ended.
+    let requires_consistency = input.is_set("?require_consistency")? && vm.status != VmStatus::Down;
     input.accept_hints(&["?use_active"]);
     let body = json!({"name": format!("{SNAPSHOT_PREFIX}{id}"), "note": input.text("description")?});
     // A client that has lost the response repeats the request with its id.

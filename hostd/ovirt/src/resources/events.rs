@@ -31,6 +31,7 @@ const CODES: &[(&str, &str, u16, &str, &str)] = &[
     ("VmObservedStatus", "status=up", 32, "normal", "VM {vm} is up on host {host}."),
     ("VmDesiredChanged", "desired/Stopped=shutdown", 73, "normal", "A shutdown of VM {vm} was requested."),
     ("VmDesiredChanged", "desired/Stopped=power_off", 33, "normal", "A power-off of VM {vm} was requested."),
+    ("VmShutdownTimedOut", "", 147, "warning", "The shutdown of VM {vm} has failed."),
     ("VmObservedExit", "reason=powered_off", 61, "normal", "VM {vm} is down."),
     ("VmObservedExit", "reason=guest_powered_off", 61, "normal", "VM {vm} is down."),
     ("VmObservedExit", "", 119, "error", "VM {vm} is down with an error."),

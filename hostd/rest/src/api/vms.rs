@@ -73,6 +73,8 @@ routes! {
         => vms::run_once_with(&writer, &vm, body).await?;
 
     /// Stops a VM, by ACPI shutdown or by immediate power-off.
+    ///
+    /// A shutdown that times out fails, and the VM is `Up` again with `failed_shutdown`.
     POST "/v1/vms/{vm}/stop" [Operate, VmPower]
     stop(writer, vm: Path, body: Body<VmStop>) -> WriteResponse
         => vms::stop(&writer, &vm, body).await?;

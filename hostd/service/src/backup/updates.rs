@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use backup_protocol::{CLUSTER_KEY, ENCRYPTED_KEY, LedgerEntry, Operation, PROJECT_KEY, Response};
+use backup_protocol::{CLUSTER_KEY, ENCRYPTED_KEY, LedgerEntry, Operation, PROJECT_KEY, Response, WAS_DOWN_KEY};
 use futures::FutureExt;
 use statemachine::backup::{RecoveryPoint, Replica, is_plausible};
 use statemachine::command::{Command, SavedVm, StandbyCommand};
@@ -122,6 +122,7 @@ async fn update(
         );
     }
     let is_encrypted = manifest.definition[ENCRYPTED_KEY] == true;
+    let was_running = manifest.label.consistency != "stopped" && manifest.definition[WAS_DOWN_KEY] != true;
     let mut saved: Box<SavedVm> = serde_json::from_value(manifest.definition).map_err(|error| {
         format!(
             "cannot read the VM definition of backup {backup}: {error}; if a newer release made it, upgrade this site"
@@ -132,7 +133,7 @@ async fn update(
     sealed.map_err(|problem| problem.sentence())?;
     let (label, claim) = (manifest.label, saved.replica.claim);
     let at_ms = at_ms.unwrap_or(label.at_ms);
-    let point = RecoveryPoint { backup, claim, at_ms, was_running: label.consistency != "stopped" };
+    let point = RecoveryPoint { backup, claim, at_ms, was_running };
     let update = Command::from(StandbyCommand::Update { vm, name: label.vm_name, point, saved });
     link.propose(update.encrypted_if(is_encrypted)).await.map(drop)
 }

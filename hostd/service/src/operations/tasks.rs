@@ -137,6 +137,7 @@ fn visible(reader: &FilteredReader, state: &State, mut tasks: Vec<TaskView>) -> 
                 roles.memberships().any(|(project, _)| Some(project) == owner)
             }
             (TaskKind::Drill, Some(vm)) => is_active || state.last_drills.get(&vm).is_some_and(|last| last.id == seq),
+            (TaskKind::Shutdown, Some(vm)) => state.failed_shutdowns.get(&vm).is_some_and(|failed| failed.at == seq),
             (TaskKind::Migration | TaskKind::Suspend, Some(_)) => {
                 // Only events have the cause of a failure, and the VM's history may be that of a previous owner.
                 task.detail = None;

@@ -12,12 +12,13 @@ use hostd_api::update::VmUpdate;
 use hostd_api::vm::{PlacementExplanationView, VmCreate, VmMemory, VmPatch, VmRunOnce, VmRunOnceBody, VmStop, VmView};
 use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteResponse;
+use hostd_api::problem::Code;
 use hostd_api::{Problem, find};
 use hostd_node::guest_documents;
 use statemachine::command::{Command, InventoryCommand, NewObject, VmSubject};
 use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
-use statemachine::state::{Permission, Roles, RunInitialization, Scope, VmSpec};
+use statemachine::state::{Permission, Roles, RunInitialization, Scope, ShutdownOptions, StopMode, VmSpec};
 use statemachine::{Fold, HostId, Seq, State, VmId};
 
 use super::guest_secrets::{self, SealedSecrets};
@@ -214,8 +215,19 @@ pub async fn resume(writer: &Writer, name: &str) -> Result<WriteResponse, Proble
 }
 
 pub async fn stop(writer: &Writer, name: &str, body: VmStop) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
-    writer.write(Command::VmStop { vm, mode: body.mode }).await
+    let (vm, VmStop { mode, timeout_s, reboot }) = (writer.vm(name).await?, body);
+    if mode == StopMode::PowerOff && (reboot || timeout_s.is_some()) {
+        let why = "`timeout_s` and `reboot` apply only to the mode `shutdown`; omit them for a power-off";
+        return Err(Problem::new(Code::BadRequest, why));
+    }
+    // No shutdown times out below this level.
+    let has_timeouts = writer.host.member.fold().state.feature_level() >= ShutdownOptions::FEATURE_LEVEL;
+    let command = match timeout_s.filter(|_| has_timeouts) {
+        Some(timeout_s) => Command::VmShutdown { vm, reboot, timeout_s },
+        None if reboot => InventoryCommand::VmReboot { vm }.into(),
+        None => Command::VmStop { vm, mode },
+    };
+    writer.write(command).await
 }
 
 pub async fn memory(writer: &Writer, name: &str, body: VmMemory) -> Result<WriteResponse, Problem> {

@@ -61,7 +61,7 @@ impl<'a> Notification<'a> {
             }
             ("RequestFailed" | "SignInFailed" | "TotpCodeRejected" | "AuditRecordsDropped", _) => Severity::Warning,
             ("HostFirewallRestored" | "MigrationNetworkBypassed" | "ApiAddressFailed", _) => Severity::Warning,
-            ("HostPowerSavingFailed", _) => Severity::Warning,
+            ("HostPowerSavingFailed" | "VmShutdownTimedOut", _) => Severity::Warning,
             ("BackupFailed" | "ObjectBackupFailed" | "DrillFailed", _) => Severity::Warning,
             ("NetworkPathsReported", _) if self.event.data["failures"] != serde_json::json!({}) => Severity::Warning,
             ("HostNetworkChangeEnded", _) if self.event.data["failure"].is_null() => Severity::Normal,

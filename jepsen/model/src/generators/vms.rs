@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use statemachine::VmId;
 use statemachine::command::{AffinityGroupChange, VmMetadataChange, VmSpecChange};
-use statemachine::state::{GuestFacts, MigrationProgress, VmSpec};
+use statemachine::state::{Desired, GuestFacts, MigrationProgress, StopMode, Vm, VmSpec};
 use statemachine::storage::DiskContent;
 
 use super::{Draw, generators};
@@ -59,6 +59,7 @@ generators! { draw;
         },
     };
     "VmStop" Tenant 12 => {"vm": draw.vm()?, "mode": draw.pick(["shutdown", "power_off"])};
+    "VmShutdown" Tenant 2 => {"vm": draw.guest()?.0, "reboot": draw.flag(), "timeout_s": 600};
     "VmReset" Tenant 2 => {"vm": draw.guest()?.0};
     "Inventory.VmReboot" Tenant 2 => {"vm": draw.guest()?.0};
     "Inventory.GuestAccess" Tenant 1 => {"vm": draw.guest()?.0, "operation": "set_password", "guest_user": "root"};
@@ -84,6 +85,7 @@ generators! { draw;
         => (guest_report(draw, json!({"facts": with_defaults::<GuestFacts>(json!({"hostname": "guest"}))}))?);
     "ReportVmDiskFault" System 2
         => (guest_report(draw, json!({"fault": draw.maybe(json!({"disk": "d0", "what": "full", "no_space": true}))}))?);
+    "ReportVmShutdownTimeout" System 60 => (shutdown_timeout(draw)?);
     "ReportVmReleaseClass" System 3, (vm, permit) = draw.guest()? => {
         "report": draw.report(permit.host)?, "vm": vm, "epoch": permit.epoch,
         "release": draw.pick(["lease", "power"]),
@@ -93,6 +95,13 @@ generators! { draw;
     "HostNetwork.ReportBypass" System 40 => (migration_report(draw, json!({"why": "no route"}))?);
     "ReportSuspensionFailed" System 60, (vm, it) = draw.pick(draw.state.suspensions.iter())?
         => {"report": draw.report(it.host)?, "vm": vm, "suspension": it.id, "detail": "no space"};
+}
+
+fn shutdown_timeout(draw: &Draw<'_>) -> Option<Value> {
+    let is_shutting_down = |vm: &Vm| vm.permit.is_some() && vm.desired == Desired::Stopped(StopMode::Shutdown);
+    let (vm, known) = draw.pick(draw.state.vms.iter().filter(|(_, it)| is_shutting_down(it)))?;
+    let (report, epoch) = (draw.report(known.permit?.host)?, known.permit?.epoch);
+    Some(json!({"report": report, "vm": vm, "epoch": epoch, "desired_at": known.desired_at, "timeout_ms": 60_000}))
 }
 
 fn guest_report(draw: &Draw<'_>, fields: Value) -> Option<Value> {

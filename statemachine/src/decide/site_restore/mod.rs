@@ -182,6 +182,7 @@ const _: fn(&State) = |state| {
         explicit_guarantees: _, instance_types: _, topologies: _, pinnings: _, repository_health: _, backup_tasks: _,
         ended_backup_tasks: _, protections: _, backup_volumes: _, drills: _, last_drills: _, site_backups: _,
         disk_overwrites: _, image_versions: _,
+        shutdown_options: _, failed_shutdowns: _,
         power_saving_settings: _, power_saving_hosts: _,
         lost_template_domains: _, recreated_disks: _, copy_statuses: _, backup_task_options: _,
         object_protections: _, backup_groups: _, unplanned_failovers: _, unreadable_repositories: _,

@@ -170,9 +170,9 @@ impl CompletedAttempt<'_> {
             kind: SnapshotKind::BeforePreview,
             at_ms: cut_ms.unwrap_or_else(|| draft.base.clock_ms()),
             consistency: match (self.job.live || held.is_some(), self.frozen) {
-                (false, _) => Consistency::Stopped,
+                (false, _) if known.has_shut_down_cleanly() => Consistency::Stopped,
                 (true, true) => Consistency::Frozen,
-                (true, false) => Consistency::Crash,
+                (false, _) | (true, false) => Consistency::Crash,
             },
             // Saved memory can be restored only with the definition that the guest was running.
             spec: held.filter(|_| memory.is_some()).unwrap_or(&known.spec).clone(),

@@ -18,7 +18,11 @@ const RELEASED_LEVEL: u32 = 13;
 
 /// State entries and actors have no level of their own. Each new one is listed here with a new event, or a new variant
 /// in an event, without which it is never written: `("StateEntry::VmTags", "Event::VmTagged")`.
-const GATED_BY: &[(&str, &str)] = &[("StateEntry::TokenIssuers", "Event::TokenIssuerRecorded")];
+const GATED_BY: &[(&str, &str)] = &[
+    ("StateEntry::TokenIssuers", "Event::TokenIssuerRecorded"),
+    ("StateEntry::ShutdownOptions", "Event::VmShutdownConfigured"),
+    ("StateEntry::FailedShutdown", "Event::VmShutdownTimedOut"),
+];
 
 /// The `Enum::Variant` of a line that describes a variant.
 fn variant_of(line: &str) -> Option<&str> {

@@ -8,7 +8,7 @@ use statemachine::state::ReleaseClass;
 use super::ReconcileLoop;
 use crate::lease::record::ConfirmedGrant;
 use crate::migration::source::{Transfer, limits};
-use crate::reconcile::plan::{self, Action, GuestReport, PlanInput};
+use crate::reconcile::plan::{self, Action, Guest, GuestReport, PlanInput};
 use crate::reconcile::reports::PendingReport;
 
 impl ReconcileLoop {
@@ -62,6 +62,7 @@ impl ReconcileLoop {
                 Action::LookInto { vm, permit } => self.inspect(vm, permit),
                 Action::Renounce { vm, permit } => self.renounce_permit(vm, permit),
                 Action::Order { vm, order, desired_at, .. } => self.send_order(vm, order, desired_at, now),
+                Action::CancelShutdown { vm } => self.guests.get_mut(&vm).into_iter().for_each(Guest::cancel_shutdown),
                 Action::Forget { vm, .. } => self.forget_guest(fold, vm),
                 // Do not report on a guest while its files are being worked on.
                 Action::Report { vm, .. } if self.busy.contains(&vm) => {}

@@ -306,6 +306,13 @@ impl Guest {
         }
     }
 
+    /// Forgets the presses of the power button. A power-off or a kill cannot be taken back.
+    pub fn cancel_shutdown(&mut self) {
+        if let Some(stopping) = &mut self.stopping {
+            (stopping.first_press, stopping.presses) = (None, 0);
+        }
+    }
+
     /// Records an order that was sent to the VMM, so that it is not planned again.
     pub fn note(&mut self, order: VmmCommand, desired_at: Seq, now: Boottime) {
         let stopping = || StopProgress::new(desired_at);
@@ -330,7 +337,7 @@ impl Guest {
                     *current = StopProgress::new(desired_at);
                 }
                 current.first_press.get_or_insert(now);
-                current.presses += 1;
+                current.presses = current.presses.saturating_add(1);
             }
             VmmCommand::PowerOff => {
                 self.stopping.get_or_insert_with(stopping).power_off.get_or_insert(now);

@@ -13,7 +13,8 @@
 //! - **An exit is reported** only when the guest's lock is free and its cgroup is empty. The caller marks the epoch
 //!   first, so no epoch is ever started after its exit was reported.
 //! - Separate modules cover **migration** ([`moving`]), **suspend and resume** ([`suspending`]), **pauses**
-//!   ([`pause`]), **hot plug** ([`devices`]) and **CD-ROM media** ([`media`]).
+//!   ([`pause`]), **shutdowns** ([`shutdown`]), **hot plug** ([`devices`])
+//!   and **CD-ROM media** ([`media`]).
 //! - **A marked epoch without a guest** is inspected, never guessed. That, and the release of an unneeded permit, waits
 //!   until the applied state has caught up with a grant, because hostd starts from its last snapshot.
 
@@ -24,6 +25,7 @@ mod media;
 mod migration;
 mod pause;
 mod release_class;
+mod shutdown;
 mod suspension;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,9 +49,10 @@ use crate::lease::record::ConfirmedGrant;
 /// The timeouts of each stage of stopping a guest.
 #[derive(Debug, Clone, Copy)]
 pub struct StopTimers {
-    /// The power button is pressed once more after this.
+    /// The power button is pressed again after this, and whenever the elapsed time has doubled, because a guest that is
+    /// still booting misses it.
     pub second_press_ms: u64,
-    /// A shutdown becomes a power-off after this.
+    /// A shutdown fails after this by default. Only while the host shuts down does it become a power-off.
     pub power_off_ms: u64,
     /// A power-off that had no effect becomes a kill of the process after this.
     pub kill_ms: u64,
@@ -77,6 +80,8 @@ pub enum GuestReport {
     Facts(Arc<GuestFacts>),
     /// The guest qualifies for this class, which its permit does not have yet.
     ReleaseClass(ReleaseClass),
+    /// The guest has not shut down for the desired state of `desired_at`.
+    ShutdownTimeout { desired_at: Seq, timeout_ms: u64 },
 }
 
 /// The kind of a [`GuestReport`]. At most one report per kind is in flight.
@@ -93,6 +98,7 @@ pub enum GuestReportKind {
     MigrationProgress,
     Facts,
     ReleaseClass,
+    ShutdownTimeout,
 }
 
 impl GuestReport {
@@ -109,6 +115,7 @@ impl GuestReport {
             GuestReport::Device(..) => GuestReportKind::Device,
             GuestReport::Facts(_) => GuestReportKind::Facts,
             GuestReport::ReleaseClass(_) => GuestReportKind::ReleaseClass,
+            GuestReport::ShutdownTimeout { .. } => GuestReportKind::ShutdownTimeout,
         }
     }
 }
@@ -140,6 +147,10 @@ pub enum Action {
         vm: VmId,
         epoch: Epoch,
         news: GuestReport,
+    },
+    /// The guest should run again: forget the presses of its power button, so that a later shutdown starts anew.
+    CancelShutdown {
+        vm: VmId,
     },
     /// Start a VMM to receive an incoming migration.
     Receive {
@@ -319,8 +330,8 @@ fn plan_guest(view: &PlanInput<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<A
     let permitted =
         known.filter(|known| known.permit.is_some_and(|permit| permit.epoch == epoch && permit.host == view.host));
     match (&guest.phase, permitted) {
-        (Phase::Gone(ended), Some(_)) => {
-            let news = GuestReport::Exited(pause::with_cause(guest, ended));
+        (Phase::Gone(ended), Some(known)) => {
+            let news = GuestReport::Exited(shutdown::with_cause(known, guest, pause::with_cause(guest, ended)));
             actions.push(Action::Report { vm, epoch, news });
         }
         (Phase::Gone(_), None) if view.has_reached(epoch) => actions.push(Action::Forget { vm, epoch }),
@@ -353,12 +364,15 @@ fn plan_live_guest(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest, ac
     actions.extend(release_class::next_step(view, vm, known, guest));
     match view.desired(vm, known) {
         Desired::Running => {
+            if guest.stopping.is_some_and(|stopping| stopping.first_press.is_some()) {
+                actions.push(Action::CancelShutdown { vm });
+            }
             let requested = known.reset_at.filter(|at| *at > Seq::from(epoch));
             let due = requested.filter(|at| guest.reset.is_none_or(|done| done < *at));
             actions.extend(due.map(|id| order(VmmCommand::Reset { id })));
         }
         Desired::Stopped(StopMode::PowerOff) => actions.extend(stop_immediately(view, guest.stopping).map(order)),
-        Desired::Stopped(StopMode::Shutdown) => actions.extend(shut_down(view, known, guest).map(order)),
+        Desired::Stopped(StopMode::Shutdown) => actions.extend(shutdown::next_step(view, vm, known, guest)),
     }
     actions.extend(pause::order(view, vm, known, guest).map(order));
     devices::follow(view, vm, known, guest, actions);
@@ -385,22 +399,6 @@ fn plan_live_guest(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest, ac
     if let Some(facts) = guest.facts.as_ref().filter(|facts| state.guests.get(&vm) != Some(facts)) {
         report(GuestReport::Facts(facts.clone()));
     }
-}
-
-fn shut_down(view: &PlanInput<'_>, known: &Vm, guest: &Guest) -> Option<VmmCommand> {
-    let current = guest.stopping.filter(|stopping| stopping.desired_at == known.desired_at);
-    let Some(first) = current.and_then(|stopping| stopping.first_press) else {
-        return guest.stopping.and_then(|older| older.power_off).map_or(Some(VmmCommand::PowerButton), |_| {
-            // An earlier command is already powering it off.
-            stop_immediately(view, guest.stopping)
-        });
-    };
-    let waited_ms = view.now.ms_since(first);
-    if waited_ms >= view.stop.power_off_ms {
-        return stop_immediately(view, current);
-    }
-    let presses = current.map_or(0, |stopping| stopping.presses);
-    (presses < 2 && waited_ms >= view.stop.second_press_ms).then_some(VmmCommand::PowerButton)
 }
 
 fn stop_immediately(view: &PlanInput<'_>, stopping: Option<StopProgress>) -> Option<VmmCommand> {

@@ -158,6 +158,7 @@ impl World {
                 prop_assert!(!self.processes.contains(&epoch));
                 self.agent.guests.remove(&vm);
             }
+            Action::CancelShutdown { vm } => self.agent.guests.get_mut(&vm).expect("a guest").cancel_shutdown(),
             Action::Report { .. } => {}
             // This test has no migrations or device changes.
             Action::Receive { .. }

@@ -16,6 +16,8 @@ mod migration_tests;
 mod property;
 #[path = "release_class_tests.rs"]
 mod release_class_tests;
+#[path = "shutdown_tests.rs"]
+mod shutdown_tests;
 #[path = "pause_tests.rs"]
 mod standstill;
 #[path = "suspension_tests.rs"]
@@ -267,28 +269,6 @@ fn a_gone_guest_is_reported_until_the_log_knows_and_then_forgotten() {
     assert_eq!(agent.plan(), [Action::Forget { vm, epoch }], "the old process goes first");
     agent.guests.clear();
     assert_eq!(agent.starts(), [next]);
-}
-
-#[test]
-fn a_shutdown_escalates_from_the_button_to_a_power_off_to_a_kill() {
-    let mut agent = Agent::new();
-    let (vm, _) = agent.running(ReleaseClass::Operator);
-    agent.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
-    agent.catch_up();
-    let start = agent.now;
-    let mut log = Vec::new();
-    for second in 0..100 {
-        agent.now = start.plus_ms(second * 1_000);
-        log.extend(agent.execute_orders().into_iter().map(|order| (second, order)));
-    }
-    let expected = [
-        (0, VmmCommand::PowerButton),
-        (10, VmmCommand::PowerButton),
-        (60, VmmCommand::PowerOff),
-        (75, VmmCommand::Kill),
-        (90, VmmCommand::Kill),
-    ];
-    assert_eq!(log, expected);
 }
 
 #[test]

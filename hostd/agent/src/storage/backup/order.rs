@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use backup_protocol::{
-    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, ENCRYPTED_KEY, GroupLabel, HISTORY_KEY, InputLayer, KIND_KEY,
+    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, ENCRYPTED_KEY, GroupLabel, HISTORY_KEY, InputLayer, KIND_KEY, WAS_DOWN_KEY,
     Label, Manifest, ManifestDisk, OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice,
 };
 use hostd_api::backup::global_id;
@@ -66,6 +66,9 @@ pub(super) fn of(
     definition[PROJECT_KEY] = state.project_of_vm(vm).map(|it| global_id(state, it.0)).into();
     if checkpoint.volumes.values().any(|top| state.has_encrypted_layer(*top)) {
         definition[ENCRYPTED_KEY] = true.into();
+    }
+    if checkpoint.consistency == Consistency::Crash && state.has_been_down_since(task, vm) {
+        definition[WAS_DOWN_KEY] = true.into();
     }
     if let Some(history) = state.histories.values().next_back() {
         definition[HISTORY_KEY] = history.to_string().into();

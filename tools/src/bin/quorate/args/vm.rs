@@ -7,7 +7,7 @@ use hostd_api::spec::DiskBody;
 use statemachine::state::Nic;
 
 use super::{
-    CaptureArgs, ChangeArgs, CreateArgs, DuplicateArgs, NicArgs, Wait, parse_disk, parse_duration, parse_memory_mib,
+    CaptureArgs, ChangeArgs, CreateArgs, DuplicateArgs, NicArgs, ShutdownWait, Wait, parse_disk, parse_duration, parse_memory_mib,
     parse_nic,
 };
 
@@ -122,7 +122,9 @@ Examples:
         wait: Wait,
     },
     /// Shut down a VM with the ACPI power button, or force it off
-    #[command(after_help = "Examples:\n  quorate vm stop web1 --wait\n  quorate vm stop web1 --power-off")]
+    ///
+    /// If the guest does not shut down in time, by default 60 seconds, the stop fails and the guest keeps running.
+    #[command(after_help = "Examples:\n  quorate vm stop web1 --wait\n  quorate vm stop db1 --wait --timeout 10m\n  quorate vm stop web1 --power-off")]
     Stop {
         #[arg(required = true, value_name = "VM")]
         vms: Vec<String>,
@@ -130,20 +132,20 @@ Examples:
         #[arg(long)]
         power_off: bool,
         #[command(flatten)]
-        wait: Wait,
+        wait: ShutdownWait,
     },
     /// Shut down a VM with the ACPI power button and start it again, which applies its pending changes
     ///
     /// The VM may start on another host, and its run-once settings end. The reboot is rejected if no host could start
-    /// the VM, and `vm stop` cancels it. To restart only the operating system, as a VM of a stateless pool must, use
-    /// `quorate guest reboot`.
+    /// the VM, and `vm stop` cancels it. It fails if the guest does not shut down in time. To restart only the
+    /// operating system, as a VM of a stateless pool must, use `quorate guest reboot`.
     #[command(after_help = "Examples:\n  quorate vm reboot web1\n  quorate vm reboot web1 web2 --wait")]
     #[command(alias = "restart")]
     Reboot {
         #[arg(required = true, value_name = "VM")]
         vms: Vec<String>,
         #[command(flatten)]
-        wait: Wait,
+        wait: ShutdownWait,
     },
     #[command(flatten)]
     Action(VmAction),

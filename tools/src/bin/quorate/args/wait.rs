@@ -19,3 +19,17 @@ impl Wait {
     /// The default timeout of operations that take seconds.
     pub const SHORT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 }
+
+/// Options for waiting until a guest has shut down.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct ShutdownWait {
+    /// Wait for the operation to complete
+    #[arg(long)]
+    pub wait: bool,
+    /// With --wait, how long the guest gets to shut down before the command fails
+    ///
+    /// By default, the guest gets `shutdown_ms` of its host, and the command waits for at most 2 minutes. The exit code
+    /// is 1 if the shutdown has failed, and 5 if it is still in progress.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub timeout: Option<std::time::Duration>,
+}

@@ -35,7 +35,8 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
                 _ if memory => ", with its memory",
                 Some(Consistency::Frozen) => ", with its file systems frozen",
                 Some(Consistency::Crash) => {
-                    "; it is only crash-consistent, because no guest agent froze the file systems"
+                    "; it is only crash-consistent, because no guest agent froze the file systems or the guest did not \
+                     shut down cleanly"
                 }
                 Some(Consistency::Stopped) | None => "",
             };

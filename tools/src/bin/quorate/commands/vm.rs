@@ -5,13 +5,13 @@ use hostd_api::read::{Item, List};
 use hostd_api::spec::VmSpecBody;
 use hostd_api::update::VmUpdate;
 use hostd_api::vm::{
-    DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRunOnce, VmStart, VmStop, VmView,
+    DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRunOnce, VmStart, VmView,
 };
 use hostd_api::write::WriteResponse;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::Seq;
-use statemachine::state::{FirstBoot, Nic, ReleaseClass, RunStrategy, StopMode};
+use statemachine::state::{FirstBoot, Nic, ReleaseClass, RunStrategy};
 use statemachine::storage::{DISK_PREFIX, format_size, places_of};
 use statemachine::view::VmStatus;
 use tools::client::ClientError;
@@ -48,10 +48,10 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
             for_each_vm(context, &vms, async |vm| run_once(context, vm, body.clone(), wait).await).await
         }
         VmCommand::Stop { vms, power_off, wait } => {
-            for_each_vm(context, &vms, async |vm| stop(context, vm, power_off, wait).await).await
+            for_each_vm(context, &vms, async |vm| super::vm_stop::stop(context, vm, power_off, wait).await).await
         }
         VmCommand::Reboot { vms, wait } => {
-            for_each_vm(context, &vms, async |vm| super::vm_reboot::run(context, vm, wait).await).await
+            for_each_vm(context, &vms, async |vm| super::vm_stop::reboot(context, vm, wait).await).await
         }
         VmCommand::Action(action) => {
             let (vms, verb, outcome) = action.parts();
@@ -455,28 +455,11 @@ async fn report_start(
 }
 
 /// The VM after the write at `seq`, for table output only. The write is committed, so a failed read is ignored.
-async fn current_view(context: &Context, vm: &str, seq: Seq) -> Option<VmView> {
+pub(super) async fn current_view(context: &Context, vm: &str, seq: Seq) -> Option<VmView> {
     if context.format != Format::Table {
         return None;
     }
     context.client.vm(vm, Some(seq)).await.ok().map(|shown| shown.item)
-}
-
-async fn stop(context: &Context, vm: &str, power_off: bool, wait: Wait) -> Result<(), Failure> {
-    let mode = if power_off { StopMode::PowerOff } else { StopMode::Shutdown };
-    let response = context.client.vm_stop(vm, &VmStop { mode }).await?;
-    if !wait.wait {
-        let view = current_view(context, vm, response.seq).await;
-        let outcome = if view.is_some_and(|view| view.status == VmStatus::Down) { "Down" } else { "being stopped" };
-        return output::done(context.format, &response, &format!("VM {vm} is {outcome} (seq {})", response.seq));
-    }
-    let stopped = wait_for(context, vm, &response, wait, is_down).await.map_err(|failure| match failure {
-        Failure::WaitTimeout(why) if !power_off => Failure::WaitTimeout(format!(
-            "{why}; if the guest does not shut down, run `quorate vm stop {vm} --power-off`, which loses unsaved data"
-        )),
-        failure => failure,
-    })?;
-    output::done(context.format, &response, &format!("VM {} is Down (seq {})", stopped.name, response.seq))
 }
 
 async fn migrate(context: &Context, vm: &str, host: Option<String>, wait: Wait) -> Result<(), Failure> {
@@ -671,16 +654,6 @@ fn is_suspended(vm: &VmView, since: Seq) -> PollResult<()> {
              --from oldest`",
             name = vm.name
         )),
-    }
-}
-
-fn is_down(vm: &VmView, _since: Seq) -> PollResult<()> {
-    match vm.status {
-        VmStatus::Down => PollResult::Done(()),
-        status if vm.desired == DesiredView::Running => {
-            PollResult::Failed(format!("VM {} was started by another command and is {status}", vm.name))
-        }
-        status => PollResult::Pending(format!("status is {status}")),
     }
 }
 

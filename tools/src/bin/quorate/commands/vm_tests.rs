@@ -10,6 +10,7 @@ use statemachine::{Epoch, HostId, VmId};
 
 use super::*;
 use crate::args::{Cli, Command};
+use crate::commands::vm_stop::{has_shut_down, is_down};
 
 fn vm(status: VmStatus, desired: DesiredView) -> VmView {
     VmView {
@@ -42,6 +43,7 @@ fn vm(status: VmStatus, desired: DesiredView) -> VmView {
         created: None,
         started: None,
         rebooting: false,
+        failed_shutdown: None,
         pinning: None,
     }
 }
@@ -103,6 +105,20 @@ fn a_vm_that_is_started_again_while_it_stops_is_not_waited_for() {
     assert!(matches!(is_down(&vm(VmStatus::PoweringDown, DesiredView::Shutdown), Seq(1)), PollResult::Pending(_)));
     assert!(matches!(is_down(&vm(VmStatus::Up, DesiredView::Running), Seq(1)), PollResult::Failed(_)));
     assert!(matches!(is_down(&vm(VmStatus::Down, DesiredView::Shutdown), Seq(1)), PollResult::Done(())));
+}
+
+#[test]
+fn a_shutdown_that_ends_by_force_is_a_failure() {
+    let is_success = |reason, detail: &str, at| {
+        let exit = ExitView { reason, detail: detail.to_owned(), host: HostId(1), epoch: Epoch(1), at: Seq(at) };
+        let down = VmView { last_exit: Some(exit), ..vm(VmStatus::Down, DesiredView::Shutdown) };
+        matches!(has_shut_down(&down, Seq(5)), PollResult::Done(()))
+    };
+    assert!(is_success(ExitReason::GuestPoweredOff, "", 6));
+    assert!(!is_success(ExitReason::PoweredOff, "", 6));
+    assert!(!is_success(ExitReason::HostFenced, "", 6));
+    assert!(is_success(ExitReason::PoweredOff, "", 4), "the VM was down before the request");
+    assert!(is_success(ExitReason::PoweredOff, statemachine::state::Exit::NOT_STARTED, 6));
 }
 
 fn create_args(line: &[&str]) -> CreateArgs {

@@ -300,6 +300,10 @@ impl Show for VmDetails {
             let file = suspension.bytes.map(|bytes| format!(", a file of {} MiB", bytes >> 20)).unwrap_or_default();
             table.field("suspended", format!("on host {}{file}", suspension.host_name));
         }
+        if let Some(failed) = &vm.failed_shutdown {
+            let timeout = crate::wait::format_duration(std::time::Duration::from_millis(failed.timeout_ms));
+            table.field("last shutdown", format!("failed at {}: still running after {timeout}", moment(failed.time)));
+        }
         if let Some(fault) = &vm.disk_fault {
             let cause = if fault.no_space { ", no space left" } else { "" };
             table.field(

@@ -13,7 +13,7 @@ use crate::decide::context::wrong_state;
 use crate::decide::storage::draft::Draft;
 use crate::decide::storage::{RuleResult, attach, domain};
 use crate::decide::table::command_table;
-use crate::decide::{Context, validate, vm};
+use crate::decide::{Context, Decided, validate, vm};
 use crate::event::{ClaimsChecked, Event, ReplicaChanged, ReplicaRemoved};
 use crate::ids::{BootId, VmId};
 use crate::reasons;
@@ -234,6 +234,16 @@ pub(in crate::decide) fn check_primary(state: &State, vm: VmId) -> RuleResult {
     check_no_failover(state, vm)?;
     let why = reasons::VM_IS_STANDBY;
     if state.may_run_here(vm) { Ok(()) } else { Err(reject(state, vm, why)) }
+}
+
+/// Ends the planned failover, if any, that waits for this VM's guest to shut down.
+pub(in crate::decide) fn decline_handover(context: &Context<'_>, vm: VmId, why: &str) -> RuleResult<Decided> {
+    match context.state.replicas.get(&vm).filter(|it| matches!(it.role, ReplicaRole::HandingOver { .. })) {
+        Some(replica) => {
+            Draft::decide(context, |draft| failover::decline(draft, vm, replica.clone(), false, Some(why.to_owned())))
+        }
+        None => Ok(Decided::nothing()),
+    }
 }
 
 fn changes_content(job: &Job) -> bool {

@@ -1,0 +1,125 @@
+//! A shutdown that times out fails: nothing powers the guest off, and the VM is again one that should run.
+//!
+//! A slow guest cannot be told apart from one that ignores the power button. If the guest powers itself off within
+//! [`FailedShutdown::LATE_COMPLETION_MS`], the request therefore still takes effect.
+
+use super::storage::backup::standby;
+use super::{Context, Decided, reboot, vm};
+use crate::backup::ReplicaRole;
+use crate::command::ReportId;
+use crate::event::{
+    Event, VmDesiredChanged, VmDesiredPause, VmRebootRequested, VmRunStrategyChanged, VmShutdownConfigured,
+    VmShutdownTimedOut,
+};
+use crate::ids::{Epoch, Seq, VmId};
+use crate::rejection::Rejection;
+use crate::state::{Desired, ExitReason, FailedShutdown, RunStrategy, ShutdownOptions, ShutdownPurpose, StopMode, Vm};
+use crate::{evacuation, reasons};
+
+const SHUTTING_DOWN: Desired = Desired::Stopped(StopMode::Shutdown);
+
+/// A repeated request restarts the timeout, and keeps the longer one, because another user may be waiting for it.
+pub(super) fn with_timeout(
+    context: &Context<'_>,
+    id: VmId,
+    reboots: bool,
+    timeout_s: u32,
+) -> Result<Decided, Rejection> {
+    let known = context.vm(id)?;
+    let decided = if reboots { reboot::request(context, id)? } else { vm::stop(context, id, StopMode::Shutdown)? };
+    if known.permit.is_none() || known.desired == Desired::Stopped(StopMode::PowerOff) {
+        return Ok(decided);
+    }
+    let mut events = decided.events;
+    events.retain(|event| !matches!(event, Event::VmShutdownConfigured(_)));
+    if !events.iter().any(|event| matches!(event, Event::VmDesiredChanged(_))) {
+        events.push(VmDesiredChanged { vm: id, desired: SHUTTING_DOWN }.into());
+        events.extend(reboots.then(|| VmRebootRequested { vm: id }.into()));
+    }
+    let current = current_options(context, id, known);
+    let options = ShutdownOptions { timeout_s: current.timeout_s.max(Some(timeout_s)), ..current };
+    events.push(VmShutdownConfigured { vm: id, options }.into());
+    Ok(Decided::many(events))
+}
+
+fn current_options(context: &Context<'_>, id: VmId, known: &Vm) -> ShutdownOptions {
+    let stored = context.state.shutdown_options.get(&id).copied().unwrap_or(ShutdownOptions::DEFAULT);
+    match known.run_strategy {
+        RunStrategy::Halted => stored,
+        fallback => ShutdownOptions { fallback, ..stored },
+    }
+}
+
+/// Keeps the timeout of a reboot that becomes a stop, and records the run strategy that a halted guest loses. Must
+/// follow the change of the desired state, which clears the options.
+pub(super) fn retain_options(context: &Context<'_>, id: VmId, known: &Vm, halts: bool) -> Option<Event> {
+    let options = current_options(context, id, known);
+    let is_needed = options.timeout_s.is_some() || halts && options != ShutdownOptions::DEFAULT;
+    (is_needed && known.permit.is_some() && context.level() >= ShutdownOptions::FEATURE_LEVEL)
+        .then(|| VmShutdownConfigured { vm: id, options }.into())
+}
+
+pub(super) fn report_timeout(
+    context: &Context<'_>,
+    report: &ReportId,
+    vm: VmId,
+    epoch: Epoch,
+    desired_at: Seq,
+    timeout_ms: u64,
+) -> Result<Decided, Rejection> {
+    let (state, known) = (context.state, context.reported_vm(report, vm, epoch)?);
+    let (host, counter) = (report.host, report.counter);
+    let timed_out = |purpose| VmShutdownTimedOut { vm, host, counter, purpose, timeout_ms };
+    if known.desired_at != desired_at {
+        return Err(Rejection::StaleReport);
+    }
+    if evacuation::is_evicted(state, vm, known) && !state.has_evacuation_timed_out(vm) {
+        return Ok(Decided::one(timed_out(ShutdownPurpose::Evacuation)));
+    }
+    if known.desired != SHUTTING_DOWN {
+        return Err(Rejection::StaleReport);
+    }
+    let role = state.replicas.get(&vm).map(|replica| replica.role);
+    let is_halted = known.run_strategy == RunStrategy::Halted;
+    let purpose = match role {
+        // The VM stays on this site, where it should run.
+        Some(ReplicaRole::HandingOver { was_running: true, .. }) => ShutdownPurpose::Reboot,
+        _ if state.reboots.contains(&vm) => ShutdownPurpose::Reboot,
+        _ if is_halted => ShutdownPurpose::Halt,
+        _ => ShutdownPurpose::Stop,
+    };
+    let mut events = standby::decline_handover(context, vm, reasons::SHUTDOWN_TIMED_OUT)?.events;
+    if is_halted {
+        events.push(VmRunStrategyChanged { vm, run_strategy: current_options(context, vm, known).fallback }.into());
+    }
+    // The guest was resumed for the shutdown, and a slow one must be able to finish it.
+    if state.pauses.get(&vm).is_some_and(|pause| pause.wanted) {
+        events.push(VmDesiredPause { vm, paused: false }.into());
+    }
+    events.push(VmDesiredChanged { vm, desired: Desired::Running }.into());
+    events.push(timed_out(purpose).into());
+    Ok(Decided::many(events))
+}
+
+/// The failed shutdown that the guest may still complete.
+pub(super) fn overdue<'a>(context: &Context<'a>, vm: VmId) -> Option<&'a FailedShutdown> {
+    context.state.failed_shutdowns.get(&vm).filter(|failed| failed.may_complete(context.stamp.at_ms))
+}
+
+/// The events that follow an exit which completes a failed shutdown, or `None` for any other exit.
+pub(super) fn complete_late(context: &Context<'_>, vm: VmId, reason: ExitReason) -> Option<Vec<Event>> {
+    let failed = overdue(context, vm).filter(|_| reason == ExitReason::GuestPoweredOff)?;
+    let set = |desired| Event::from(VmDesiredChanged { vm, desired });
+    Some(match failed.purpose {
+        ShutdownPurpose::Stop => vec![set(SHUTTING_DOWN)],
+        ShutdownPurpose::Halt => {
+            vec![VmRunStrategyChanged { vm, run_strategy: RunStrategy::Halted }.into(), set(SHUTTING_DOWN)]
+        }
+        ShutdownPurpose::Reboot | ShutdownPurpose::Evacuation => vec![set(Desired::Running)],
+    })
+}
+
+/// Whether a failed stop could still leave the VM down. A request to run the VM withdraws that stop.
+pub(super) fn has_overdue_stop(context: &Context<'_>, vm: VmId) -> bool {
+    overdue(context, vm).is_some_and(|failed| matches!(failed.purpose, ShutdownPurpose::Stop | ShutdownPurpose::Halt))
+}

@@ -1,0 +1,122 @@
+//! `quorate vm stop` and `quorate vm reboot`.
+
+use std::time::Duration;
+
+use hostd_api::vm::{DesiredView, EmptyBody, VmStop, VmView};
+use statemachine::Seq;
+use statemachine::state::{Exit, ExitReason, StopMode};
+use statemachine::view::VmStatus;
+
+use super::Context;
+use super::job::confirm;
+use super::vm::{current_view, wait_for};
+use crate::args::{ShutdownWait, Wait};
+use crate::exit::Failure;
+use crate::output;
+use crate::wait::{PollResult, format_duration};
+
+/// The command outlasts the timeout of the shutdown by this, so that it sees the result.
+const REPORT_MARGIN: Duration = Duration::from_secs(10);
+
+pub async fn stop(context: &Context, vm: &str, power_off: bool, options: ShutdownWait) -> Result<(), Failure> {
+    let request = match power_off {
+        true => VmStop::new(StopMode::PowerOff),
+        false => VmStop { timeout_s: timeout_s(options), ..VmStop::new(StopMode::Shutdown) },
+    };
+    let response = context.client.vm_stop(vm, &request).await?;
+    if !options.wait {
+        let view = current_view(context, vm, response.seq).await;
+        let outcome = if view.is_some_and(|view| view.status == VmStatus::Down) { "Down" } else { "being stopped" };
+        return output::done(context.format, &response, &format!("VM {vm} is {outcome} (seq {})", response.seq));
+    }
+    let stopped = match power_off {
+        true => wait_for(context, vm, &response, wait(options, Duration::ZERO), is_down).await?,
+        false => wait_for(context, vm, &response, wait(options, REPORT_MARGIN), has_shut_down)
+            .await
+            .map_err(|failure| with_power_off_advice(failure, vm))?,
+    };
+    output::done(context.format, &response, &format!("VM {} is Down (seq {})", stopped.name, response.seq))
+}
+
+pub async fn reboot(context: &Context, vm: &str, options: ShutdownWait) -> Result<(), Failure> {
+    let response = match timeout_s(options) {
+        None => context.client.vm_action(vm, "reboot", &EmptyBody {}).await?,
+        timeout_s => context.client.vm_stop(vm, &VmStop { mode: StopMode::Shutdown, timeout_s, reboot: true }).await?,
+    };
+    if !options.wait {
+        return confirm(context, &response, &format!("VM {vm} is being rebooted"));
+    }
+    let running = wait_for(context, vm, &response, wait(options, REPORT_MARGIN), has_rebooted).await;
+    let running = running.map_err(|failure| with_power_off_advice(failure, vm))?;
+    let host = running.host_name.as_deref().unwrap_or("-");
+    confirm(context, &response, &format!("VM {} is Up on host {host}", running.name))
+}
+
+fn timeout_s(options: ShutdownWait) -> Option<u32> {
+    let timeout = options.timeout.filter(|_| options.wait)?;
+    Some(u32::try_from(timeout.as_millis().div_ceil(1000)).unwrap_or(u32::MAX))
+}
+
+fn wait(options: ShutdownWait, margin: Duration) -> Wait {
+    Wait { wait: true, timeout: options.timeout.map_or(Wait::SHORT_TIMEOUT, |timeout| timeout.saturating_add(margin)) }
+}
+
+fn power_off_advice(vm: &str) -> String {
+    format!("run `quorate vm stop {vm} --power-off`, which loses unsaved data")
+}
+
+fn with_power_off_advice(failure: Failure, vm: &str) -> Failure {
+    match failure {
+        Failure::WaitTimeout(why) => {
+            Failure::WaitTimeout(format!("{why}; if the guest does not shut down, {}", power_off_advice(vm)))
+        }
+        failure => failure,
+    }
+}
+
+/// Why the shutdown that was requested at `since` has failed, if it has.
+fn shutdown_failure(vm: &VmView, since: Seq) -> Option<String> {
+    let name = &vm.name;
+    if let Some(failed) = vm.failed_shutdown.filter(|failed| failed.at > since) {
+        return Some(format!(
+            "VM {name} did not shut down within {} and is still running; repeat the command with a longer --timeout, \
+             or {}",
+            format_duration(Duration::from_millis(failed.timeout_ms)),
+            power_off_advice(name)
+        ));
+    }
+    let exit = vm.last_exit.as_ref().filter(|exit| exit.at > since)?;
+    let has_run = exit.reason != ExitReason::StartFailed && exit.detail != Exit::NOT_STARTED;
+    (has_run && exit.reason != ExitReason::GuestPoweredOff).then(|| {
+        format!("VM {name} did not shut down cleanly, and may have lost unsaved data: {}", output::exit_line(exit))
+    })
+}
+
+pub(super) fn is_down(vm: &VmView, _since: Seq) -> PollResult<()> {
+    match vm.status {
+        VmStatus::Down => PollResult::Done(()),
+        status if vm.desired == DesiredView::Running => {
+            PollResult::Failed(format!("VM {} was started by another command and is {status}", vm.name))
+        }
+        status => PollResult::Pending(format!("status is {status}")),
+    }
+}
+
+pub(super) fn has_shut_down(vm: &VmView, since: Seq) -> PollResult<()> {
+    shutdown_failure(vm, since).map_or_else(|| is_down(vm, since), PollResult::Failed)
+}
+
+fn has_rebooted(vm: &VmView, since: Seq) -> PollResult<()> {
+    if !vm.rebooting && vm.desired != DesiredView::Running {
+        let exit = vm.last_exit.as_ref().filter(|exit| exit.at > since).map(output::exit_line);
+        let why = exit.unwrap_or_else(|| "it was stopped by another command".to_owned());
+        return PollResult::Failed(format!("VM {} did not start again: {why}", vm.name));
+    }
+    if let Some(why) = shutdown_failure(vm, since) {
+        return PollResult::Failed(why);
+    }
+    match vm.status == VmStatus::Up && vm.epoch.is_some_and(|epoch| Seq::from(epoch) > since) {
+        true => PollResult::Done(()),
+        false => PollResult::Pending(format!("status is {}", vm.status)),
+    }
+}

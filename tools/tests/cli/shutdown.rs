@@ -1,0 +1,58 @@
+//! Guests that take longer to shut down than the timeout of their host.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::process::Stdio;
+
+use serde_json::Value;
+
+use crate::site::{Host, TestDir, until};
+
+/// Boots a guest whose shutdown lasts until [`finish_shutdown`].
+fn boot(dir: &TestDir, host: &Host, name: &str) {
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/slow_shutdown.s");
+    let image = format!("images/{name}.raw");
+    dir.sh(&format!("as --32 -o b.o {source}; objcopy -O binary b.o {image}; truncate -s 1M {image}"));
+    let machine = format!("--disk id=root,path=~/{image} --firmware bios --memory 64MiB --no-nics");
+    host.ok(&format!("vm create {name} {machine} --run-strategy always --start --wait"));
+    until("the guest has enabled its power button", || fs::read(dir.path(&image)).unwrap()[512] == 1);
+}
+
+fn finish_shutdown(dir: &TestDir, name: &str) {
+    let image = File::options().write(true).open(dir.path(&format!("images/{name}.raw"))).unwrap();
+    image.write_all_at(&[1], 1024).unwrap();
+}
+
+fn show(host: &Host, name: &str) -> Value {
+    host.json(&format!("vm show {name}"))["item"].take()
+}
+
+#[test]
+fn with_kvm_with_seabios_a_stop_that_times_out_fails_and_never_cuts_the_power() {
+    let dir = TestDir::new();
+    let host = dir.configured_host("n1", "127.0.0.1:0", "[timers]\nshutdown_ms = 500");
+    host.init(&[]);
+    boot(&dir, &host, "patient");
+    boot(&dir, &host, "late");
+    let epoch = show(&host, "late")["epoch"].take();
+    let mut patient = host.command("vm stop patient --wait --timeout 10m").stdout(Stdio::null()).spawn().unwrap();
+    until("the stop has begun", || show(&host, "patient")["status"] != "Up");
+
+    for verb in ["reboot", "stop"] {
+        host.rejects(&format!("vm {verb} late --wait"), "is still running");
+        let late = show(&host, "late");
+        assert_eq!([&late["status"], &late["run_strategy"]], ["Up", "Always"]);
+        assert_eq!(late["epoch"], epoch);
+    }
+    assert!(host.ok("vm show late").contains("last shutdown"));
+    assert_eq!(host.json("task list --all")["items"][0]["state"], "failed");
+
+    // The timeout of the host has passed twice by now.
+    finish_shutdown(&dir, "patient");
+    assert!(patient.wait().unwrap().success());
+    finish_shutdown(&dir, "late");
+    until("the guest has shut down", || show(&host, "late")["status"] == "Down");
+    for vm in [show(&host, "patient"), show(&host, "late")] {
+        assert_eq!([&vm["last_exit"]["reason"], &vm["run_strategy"]], ["guest_powered_off", "Halted"]);
+    }
+}
