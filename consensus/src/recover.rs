@@ -21,7 +21,8 @@ use statemachine::state::Fingerprint;
 use statemachine::{HostId, Seq};
 use thiserror::Error;
 
-use crate::pki::identity::{CA_KEY_FILE, CERTIFICATE_FILE, KEY_FILE, write_private};
+use crate::pki::encryption::SealingKeys;
+use crate::pki::identity::{CA_KEY_FILE, CERTIFICATE_FILE, KEY_FILE, SEALING_KEYS_FILE, write_private};
 use crate::pki::{ClusterCa, HostKey, Identity, PkiError, encryption};
 use crate::platform::Platform;
 use crate::store::single_member::{LastEntry, RecoverableState};
@@ -161,7 +162,10 @@ fn create_identity(
         let path = path.to_owned();
         move |source| PkiError::File { operation, path, source }
     };
-    let inherited = read_ca_key(current, old)?.map(|old_key| encryption::inherited_from(&old_key)).unwrap_or_default();
+    let inherited = match read_ca_key(current, old)? {
+        Some(old_key) => encryption::inherited_from(&old_key),
+        None => SealingKeys::load(current, old)?.map(|keys| keys.as_former_keys()).unwrap_or_default(),
+    };
     std::fs::create_dir_all(next).map_err(file("create", next))?;
     let key_file = current.join(KEY_FILE);
     let key = HostKey::from_pem(&std::fs::read_to_string(&key_file).map_err(file("read", &key_file))?)?;
@@ -199,7 +203,8 @@ fn read_ca_key(identity_dir: &Path, identity: &Identity) -> Result<Option<String
 /// The key file that this host lacks, without which a recovery loses the site's secrets.
 pub fn missing_key_file(data_dir: &Path) -> Option<PathBuf> {
     let identity = data_dir.join(IDENTITY);
-    Some(identity.join(CA_KEY_FILE)).filter(|path| identity.exists() && !path.exists())
+    let has_keys = [CA_KEY_FILE, SEALING_KEYS_FILE].iter().any(|name| identity.join(name).exists());
+    (identity.exists() && !has_keys).then(|| identity.join(CA_KEY_FILE))
 }
 
 pub(crate) fn sync_parent(path: &Path) -> std::io::Result<()> {

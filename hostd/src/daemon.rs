@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use consensus::machine::{self, Hardware, MachineError};
+use consensus::pki::encryption::SealingKeys;
 use consensus::pki::identity::CERTIFICATE_FILE;
 use consensus::pki::{Clients, Identity};
 use consensus::platform::Platform;
@@ -196,8 +197,13 @@ impl Daemon {
         tracing::info!(site = %member.site(), host = %member.own(), "this host joined");
         let mut fold = member.node().watch_fold();
         let applied = fold.wait_for(|fold| fold.state.hosts.contains(&member.own()));
-        match tokio::time::timeout(JOIN_APPLY_TIMEOUT, applied).await {
-            Ok(Ok(_)) => Ok(host.clone()),
+        let is_applied = matches!(tokio::time::timeout(JOIN_APPLY_TIMEOUT, applied).await, Ok(Ok(_)));
+        // The site may lose its only voter right after the join, or encrypt a disk. A background task retries.
+        if is_applied && let Err(why) = hostd_node::sealing_keys::sync(member).await {
+            tracing::warn!("{why}");
+        }
+        match is_applied {
+            true => Ok(host.clone()),
             // A large site over a slow link: the leader is known, and its snapshot is still in transfer.
             _ if member.raft().leader.is_some() => {
                 tracing::info!("this host is still catching up with the site");
@@ -266,6 +272,10 @@ impl Daemon {
         host.stop().await;
         self.host.send_replace(None);
         drop(host);
+        // With the log that is set aside, the keys would reveal the secrets of the site.
+        if let Err(error) = SealingKeys::delete(&self.config.identity_dir()) {
+            tracing::warn!("{}", consensus::causes::in_full(&error));
+        }
         self.set_aside(&name).map_err(|error| {
             let problem = Problem::new(
                 Code::Internal,

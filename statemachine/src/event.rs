@@ -718,6 +718,10 @@ events! {
     551 VmShutdownTimedOut level 14 {
         vm: VmId, host: HostId, counter: u64, purpose: crate::state::ShutdownPurpose, timeout_ms: u64
     }
+    /// The host has stored the keys that decrypt the site's secrets, so a recovery on it keeps them.
+    580 HostSealingKeysStored level 14 { host: HostId }
+    /// An administrator has supplied the key of the domain, and so has a copy of it outside the site.
+    581 DomainKeyConfirmed level 14 { domain: DomainId, name: String, fingerprint: String }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -931,6 +935,8 @@ impl Event {
             Event::DiskRemoved(e) => vec![format!("disk/{}", e.disk)],
             Event::DomainEncryptionChanged(e) => vec![domain(&e.domain)],
             Event::DomainKeyDefined(e) => vec![domain(&e.domain)],
+            Event::DomainKeyConfirmed(e) => vec![domain(&e.domain)],
+            Event::HostSealingKeysStored(e) => vec![host(&e.host)],
             Event::DiskEncryptionOrdered(e) => vec![format!("disk/{}", e.disk)],
             Event::DiskRecreated(e) => vec![format!("disk/{}", e.disk)],
             Event::DiskOverwriteBegan(e) => vec![format!("disk/{}", e.disk)],

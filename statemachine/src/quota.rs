@@ -50,6 +50,10 @@ impl<'a> Pending<'a> {
             if matches!(then, StepEffect::Snapshot { kind: SnapshotKind::Manual, .. }) {
                 pending.snapshot_bytes.insert(vm, volumes.iter().map(|volume| volume.bytes).sum());
             }
+            // A live restore keeps the disks that it overwrites as a snapshot.
+            if *then == StepEffect::Start {
+                pending.snapshot_bytes.insert(vm, volumes.iter().map(|new| top_bytes(state, new.disk)).sum());
+            }
             if let StepEffect::Restore { snapshot, preview, .. } = then {
                 pending.restored_specs.extend(state.snapshots.get(&(vm, *snapshot)).map(|it| (vm, &*it.spec)));
                 // A preview keeps the current disks as a snapshot.

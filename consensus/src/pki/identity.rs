@@ -24,6 +24,8 @@ pub const CA_FILE: &str = "ca.pem";
 pub const CERTIFICATE_FILE: &str = "host.pem";
 /// The CA's key, only on voters.
 pub const CA_KEY_FILE: &str = "ca.key";
+/// The keys that decrypt the site's secrets, on hosts that are not voters. Never on a witness.
+pub const SEALING_KEYS_FILE: &str = "sealing.keys";
 pub const KEY_FILE: &str = "host.key";
 
 /// Whether a server requires a client certificate of this site.

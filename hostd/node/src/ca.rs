@@ -2,7 +2,7 @@
 //!
 //! A new voter requests it from the leader, then from other members, over mutual TLS, and saves it to a file. A host
 //! that stops being a voter deletes it once a voter has confirmed that it has a copy. A learner or a witness is never
-//! given the key.
+//! given the key. A learner has the [`crate::sealing_keys`] instead.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::causes::in_full;
 use consensus::node::{Node, PeerHandler};
+use consensus::pki::encryption::SealingKeys;
 use consensus::pki::identity::{CA_FILE, CA_KEY_FILE, write_private};
 use consensus::pki::{ClusterCa, Identity, PkiError};
 use consensus::transport::{PeerKind, RequestRejection};
@@ -73,6 +74,26 @@ impl CaKeyStore {
     pub fn load(&self) -> Result<Option<ClusterCa>, PkiError> {
         let Some(key) = self.key_pem()? else { return Ok(None) };
         ClusterCa::from_pem(self.identity.site(), self.certificate_pem()?, key).map(Some)
+    }
+
+    /// The keys that decrypt the site's secrets, from the CA key or from this host's copy of them.
+    pub(crate) fn sealing_keys(&self) -> Result<Option<SealingKeys>, PkiError> {
+        match self.key_pem()? {
+            Some(text) => Ok(Some(SealingKeys::of_ca_key_file(&text))),
+            None => SealingKeys::load(&self.directory, &self.identity),
+        }
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    pub(crate) fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    pub(crate) fn node(&self) -> &Node {
+        &self.node
     }
 
     /// Reads the CA certificate from disk, so that renewals are picked up.
@@ -165,6 +186,10 @@ impl CaKeyStore {
             (false, true) if status.learners.contains(&status.host) => {
                 if !self.any_has_key(&status.voters).await {
                     return Ok(());
+                }
+                // The voter may run release 0.4, which does not serve the sealing keys.
+                if let Some(keys) = self.sealing_keys().map_err(|error| in_full(&error))? {
+                    keys.save(&self.directory, &self.identity).map_err(|error| in_full(&error))?;
                 }
                 tracing::info!("this host is no longer a voter; deleting the CA key");
                 self.delete_key()

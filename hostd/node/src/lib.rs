@@ -5,7 +5,8 @@
 //! - [`config`]: `hostd.toml`. [`facts`]: what this host reports about itself. [`journal`]: log output. [`metrics`]: series.
 //! - [`cluster`]: the interface to consensus. [`peer`]: requests between hosts. [`past`]: the state at an earlier seq.
 //! - [`member`]: proposals and reads. [`auth`]: authentication of callers. [`preflight`]: preflight checks before a placement.
-//! - [`ca`]: the CA key. [`admit`]: the leader's side of a join. [`known_peers`]: the hosts to connect to first.
+//! - [`ca`]: the CA key. [`sealing_keys`]: the keys of the site's secrets, for a recovery on this host.
+//! - [`admit`]: the leader's side of a join. [`known_peers`]: the hosts to connect to first.
 //! - [`admission`]: the quotas, deadlines and access rechecks of all listeners. [`headers`]: HTTP header parsers.
 //! - [`background`]: the driver of background tasks. [`task_report`]: the alarm for those that keep failing.
 //! - [`work_limit`]: limits on expensive work that requests start.
@@ -50,6 +51,7 @@ pub mod power;
 pub mod preflight;
 pub mod renewal;
 pub mod repository_input;
+pub mod sealing_keys;
 mod sha_crypt;
 pub mod task_report;
 #[cfg(test)]

@@ -49,6 +49,8 @@ pub struct Member {
     identity: Identity,
     peers: PeerClients,
     authority: CaKeyStore,
+    /// A join and the background task both fetch the keys.
+    pub(crate) sealing_keys_lock: tokio::sync::Mutex<()>,
     certificates: Certificates,
     pub metrics: Arc<Metrics>,
     /// Name and address from `hostd.toml`.
@@ -99,6 +101,7 @@ impl Member {
         let member = Member {
             peers: PeerClients::new(identity.clone()),
             authority: authority.clone(),
+            sealing_keys_lock: tokio::sync::Mutex::default(),
             certificates: Certificates::new(config.identity_dir(), identity.clone()),
             node,
             identity,

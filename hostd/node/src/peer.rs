@@ -68,6 +68,8 @@ pub mod kind {
     pub const PASSED_PROBES: PeerKind = PeerKind(0x0230);
     /// The leader is to compare a user's TOTP code.
     pub const TOTP: PeerKind = PeerKind(0x0250);
+    /// A host requests the keys that decrypt the site's secrets.
+    pub const SEALING_KEYS: PeerKind = PeerKind(0x0258);
     /// The caller runs under another address than the log has for it.
     pub const ADDRESS: PeerKind = PeerKind(0x02ac);
     /// The background tasks of the caller that keep failing.

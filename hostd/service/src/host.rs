@@ -18,6 +18,7 @@ use hostd_api::chart::HistoryQuery;
 use hostd_api::health::SiteHealth;
 use hostd_api::task::TaskLog;
 use hostd_node::address_report::{self, AddressHandler};
+use hostd_node::sealing_keys::SealingKeysHandler;
 use hostd_node::task_report::{self, TaskReportHandler};
 use statemachine::command::HostFacts;
 use storage::volumes::Volumes;
@@ -140,6 +141,7 @@ impl Host {
 
         driver.spawn(address_report::task(member.clone()));
         driver.spawn(task_report::task(member.clone()));
+        driver.spawn(hostd_node::sealing_keys::task(member.clone()));
         let site_certificate = Arc::new(ServedCertificate::default());
         driver.spawn(site_certificate.clone().task(member.clone()));
         let checks = Arc::new(Checks::default());
@@ -291,5 +293,6 @@ fn router(
         .route(kind::TOTP, Arc::new(TotpHandler(weak.clone())))
         .route(kind::HISTORY, Arc::new(HistoryHandler(config.run_dir.join(HistoryQuery::SOCKET).into())))
         .route(kind::RENEWAL, Arc::new(RenewalHandler { member: weak, grants: grants.clone() }))
+        .route(kind::SEALING_KEYS, Arc::new(SealingKeysHandler(member.authority().clone())))
         .route(kind::CA_KEY, Arc::new(KeyHandler(member.authority().clone())))
 }

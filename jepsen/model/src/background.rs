@@ -135,6 +135,11 @@ impl HostReports<'_> {
     fn storage(&mut self) {
         let state = self.state;
         let mut send = |host, report: Value| self.send(host, "Storage.Report", json!({"report": report}));
+        if state.feature_level() >= statemachine::storage::KEY_COPIES_LEVEL {
+            for (id, _) in state.hosts.iter().filter(|(id, it)| !it.is_witness() && !state.holds_sealing_keys(**id)) {
+                send(*id, json!("SealingKeysStored"));
+            }
+        }
         for (id, job) in state.jobs.iter().filter(|(_, job)| job.attempt.is_none()) {
             let awaits_commit = matches!(job.steps.first(), Some(JobStep::Overwrite { .. }));
             if let Some(host) = state.worker(job).filter(|_| !awaits_commit) {

@@ -74,7 +74,9 @@ fn a_failure_shrinks_to_a_short_script_that_replays() {
     let failure = script::shrink(&site, first_failure(&site, 100, 500).expect("the fault is found"));
     let text = script::describe(&site, &failure);
     let steps = script::parse(&text).expect("a printed script is valid");
-    assert!(steps.len() <= 5, "{text}");
+    // The jobs that the commands order take a few rounds.
+    let commands = steps.iter().filter(|step| matches!(step, Step::Run { .. })).count();
+    assert!(commands <= 3 && steps.len() <= 8, "{text}");
     assert_eq!(script::run(&site, &steps).err().map(|it| it.finding), Some(failure.finding));
     switch_on_site_mutant(None);
     assert!(script::run(&site, &steps).is_ok());

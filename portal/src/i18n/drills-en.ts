@@ -23,11 +23,12 @@ export const drillsInEnglish = {
   dismiss: "Dismiss drill result",
   dismissHelp: "Removes the result and its alarm. A schedule with drills then tests the VM again.",
   live: "Live restore",
-  liveHelp: "Starts the VM at once, and copies its data while it runs. The guest pauses while it cannot read the repository.",
+  liveHelp:
+    "Starts the VM at once, and copies its data while it runs. The guest pauses while it cannot read the repository. A snapshot keeps overwritten disks until the copy is complete.",
   liveStarted: (vm: string) => `VM ${vm} starts now. It depends on the repository until its data is copied.`,
   liveRestores: {
     copying: "A live restore is copying the data.",
-    stopped: "The live restore has stopped, and the VM still depends on its backup.",
+    stopped: "The live restore has stopped, and the VM still depends on its backup. Resume it, or restore a snapshot.",
   },
   resume: "Resume live restore",
   resumeHelp: "Copies the remaining disks from the backup. The VM keeps everything that it has written.",

@@ -582,6 +582,8 @@ export const eventsInKorean: Record<string, Sentence> = {
   DomainEncryptionChanged: ({ text }) =>
     `${text("name")} 스토리지 도메인의 새 디스크 암호화 ${text("by_default") === "true" ? "사용" : "사용 안 함"}`,
   DomainKeyDefined: ({ text }) => `${text("name")} 스토리지 도메인의 키 기록`,
+  DomainKeyConfirmed: ({ text }) => `${text("name")} 스토리지 도메인의 키 사본 확인`,
+  HostSealingKeysStored: ({ nameOf }) => `${named(nameOf("host"), "호스트")}에 봉인 키 사본 저장`,
   DiskEncryptionOrdered: ({ nameOf }) => `${named(nameOf("disk"), "디스크")} 암호화 요청`,
   DiskRecreated: ({ nameOf }) => `백업에서 ${named(nameOf("disk"), "디스크")} 다시 생성`,
   VolumeDefined: ({ nameOf }) => `${named(nameOf("disk"), "디스크")}의 볼륨 저장`,

@@ -159,6 +159,7 @@ export const messagesInKorean: MessageCatalog = {
     `${storage} 스토리지 도메인의 메타데이터가 최신 상태가 아니어서 도메인을 가져올 때 최근 변경 사항이 누락됩니다${detail(why)}.`,
   "storage-paths": ({ storage, host, active, expected }) =>
     `${host} 호스트가 ${storage} 스토리지 도메인의 경로 ${expected}개 중 ${active}개만 사용합니다. 그 호스트에서 multipathd가 실행 중인지 확인하십시오: \`multipath -ll\``,
+  "storage-key-single-copy": ({ storage, why }) => `${storage} 스토리지 도메인의 키 사본이 없습니다${detail(why)}.`,
   "storage-key-missing": ({ storage }) =>
     `이 사이트에 ${storage} 스토리지 도메인의 키가 없습니다. 실행: \`quorate storage import-key ${storage} --key-file FILE\``,
   "storage-registration-failed": ({ storage, host, why }) =>

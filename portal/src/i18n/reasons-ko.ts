@@ -152,6 +152,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "live-restore-disk-detached": "라이브 복원이 완료되지 않았습니다. 가상 머신에 연결한 뒤 재개하십시오: `quorate backup resume VM`",
   "live-restore-during-hot-plug": "장치 핫플러그가 진행 중입니다. 끝난 뒤 다시 시도하십시오",
   "live-restore-incomplete": "라이브 복원이 완료되지 않았습니다; `quorate backup resume {vm}`",
+  "live-restore-repeated":
+    "이전 라이브 복원이 완료되지 않았습니다. `--live` 없이 복원하거나, 먼저 스냅샷 중 하나로 되돌리십시오: `quorate snapshot list {vm}`",
   "live-restore-unmounted": "라이브 복원이 완료되지 않았습니다. 백업이 이 호스트에 마운트되어 있지 않습니다",
   "mapped-network-missing": "이 사이트에 {network} 네트워크가 없습니다; `quorate network list`",
   "no-current-backup": "현재 백업이 없습니다. `quorate backup create {vm}` 명령이나 --backup을 사용하십시오",
@@ -892,6 +894,10 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "domain-key-invalid": "키는 16진수 64자리입니다. 다음 명령의 출력을 입력하십시오: `quorate storage export-key`",
   "domain-key-missing":
     "이 사이트에 {domain} 스토리지 도메인의 키가 없습니다. 다음을 실행하십시오: `quorate storage import-key {domain} --key-file FILE`",
+  "domain-key-single-copy":
+    "키를 가진 유일한 호스트를 잃으면 {domain} 스토리지 도메인의 암호화된 디스크도 잃게 됩니다. 키를 저장한 뒤 사본을 확인하십시오: `quorate storage export-key {domain} >FILE`, `quorate storage import-key {domain} --key-file FILE`",
+  "domain-key-single-copy-until-upgrade":
+    "키를 가진 유일한 호스트를 잃으면 {domain} 스토리지 도메인의 암호화된 디스크도 잃게 됩니다. 모든 호스트를 업그레이드하거나 다음을 실행하십시오: `quorate site backup`",
   "domain-not-reserved": "호스트가 아직 {domain} 스토리지 도메인의 LUN을 예약하지 않았습니다",
   "evicted-host-may-run":
     "스토리지에서 축출되었으며 아직 게스트를 실행 중일 수 있습니다. 호스트를 복구하거나, 꺼져 있다면 다음을 실행하십시오: `quorate host fence {host} --confirm-off`",

@@ -35,6 +35,7 @@ const CRITICAL = new Set([
   "overlay-unreachable",
   "site-certificate-expired",
   "storage-key-missing",
+  "storage-key-single-copy",
   "storage-queueing",
   "storage-registration-failed",
   "storage-eviction-failed",

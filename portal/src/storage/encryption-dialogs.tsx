@@ -30,6 +30,7 @@ export function EncryptionDialog({ domain, ...dialogProps }: Props) {
     >
       <Checkbox label={texts.encryptByDefault} value={byDefault} change={setChoice} means={texts.encryptByDefaultHelp} />
       {current?.is_key_missing && <p className="refused">{texts.keyIsMissing}</p>}
+      {current?.needs_key_copy && !current.is_key_missing && <p className="refused">{texts.keyNeedsCopy}</p>}
       {current && (
         <Facts
           of={[

@@ -235,7 +235,7 @@ pub enum StorageCommand {
         domain: DomainId,
         by_default: bool,
     },
-    /// Gives a domain its first key, or supplies the one that it has. Level 13.
+    /// Gives a domain its first key, or supplies the one that it has. Either confirms a copy outside the site. Level 13.
     DomainSetKey {
         domain: DomainId,
         key: crate::storage::DomainKey,
@@ -311,6 +311,8 @@ pub enum StorageReport {
         domain: DomainId,
         key: crate::storage::DomainKey,
     },
+    /// The host has stored the keys that decrypt the site's secrets. Level 14.
+    SealingKeysStored,
 }
 
 /// Everything on a host that would write once it is registered.

@@ -327,6 +327,8 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::DomainEncryptionChanged(e) if e.by_default => state.encrypting_domains.insert(e.domain, ()),
         Event::DomainEncryptionChanged(e) => state.encrypting_domains.remove(&e.domain).unwrap_or_default(),
         Event::DomainKeyDefined(e) => state.domain_keys.insert(e.domain, e.definition.clone()),
+        Event::DomainKeyConfirmed(e) => state.confirmed_domain_keys.insert(e.domain, e.fingerprint.clone()),
+        Event::HostSealingKeysStored(e) => state.sealing_key_holders.insert(e.host, ()),
         Event::DiskEncryptionOrdered(e) => state.encrypted_disks.insert(e.disk, ()),
         Event::DiskDefined(e) => storage::disk_defined(state, e),
         Event::DiskRemoved(e) => storage::disk_removed(state, e),

@@ -75,6 +75,9 @@ reasons! {
         "its live restore is not complete; attach it to a VM, and run `quorate backup resume VM`";
     LIVE_RESTORE_DURING_HOT_PLUG = "a hot-plug is in progress; try again when it has ended";
     live_restore_incomplete(vm: Word) = "its live restore is not complete; run `quorate backup resume {vm}`";
+    live_restore_repeated(vm: Word) =
+        "its last live restore is not complete; restore without `--live`, or first return to one of the snapshots in \
+         `quorate snapshot list {vm}`";
     LIVE_RESTORE_UNMOUNTED = "its live restore is not complete, and its backup is not mounted here";
     mapped_network_missing(network: Text) = "this site has no network {network}; see `quorate network list`";
     no_current_backup(vm: Word) = "it has no current backup; run `quorate backup create {vm}`, or use --backup";

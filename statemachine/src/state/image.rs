@@ -463,4 +463,8 @@ maps! {
     ShutdownOptions: shutdown_options as "shutdown_options", VmId => super::ShutdownOptions [cascade Permit];
     /// An entry stays until the desired state changes or the guest exits. Level 14.
     FailedShutdown: failed_shutdowns as "failed_shutdown", VmId => super::FailedShutdown [cascade Permit];
+    /// The hosts that have reported a copy of the keys that decrypt the site's secrets. Level 14.
+    SealingKeyHolder: sealing_key_holders as "sealing_key_holder", HostId => () [cascade Host];
+    /// The fingerprint of the key that an administrator has a copy of. Like the key, it outlives its domain. Level 14.
+    ConfirmedDomainKey: confirmed_domain_keys as "confirmed_domain_key", DomainId => String [];
 }

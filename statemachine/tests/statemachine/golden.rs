@@ -603,6 +603,7 @@ fn samples() -> Vec<Event> {
     .chain(crate::storage_simulation::reservations::sample_events(host))
     .chain(world::power_saving::events(host))
     .chain(crate::shutdown_rules::sample_events(vm, host))
+    .chain(crate::storage_simulation::encryption::key_copy_events(host))
     .collect()
 }
 

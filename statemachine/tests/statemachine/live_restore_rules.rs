@@ -1,17 +1,22 @@
 //! Live restores and restore drills, on a site whose hosts report what each test chooses.
 
+use std::collections::BTreeMap;
+
 use statemachine::backup::{BackupSchedule, BackupTiming, DrillCheck, DrillSchedule, Maintenance};
 use statemachine::command::{
-    Actor, BackupCommand, CloneSource, Command, DrillReport, RestoreOrder, RestoreTarget, SavedDisk, SavedVm,
-    StorageCommand, StorageReport,
+    Actor, BackupCommand, CloneSource, Command, DrillReport, InventoryCommand, RestoreOrder, RestoreTarget, SavedDisk,
+    SavedVm, StorageCommand, StorageReport,
 };
 use statemachine::ids::{DiskId, HostId, JobId, VmId, VolumeId};
+use statemachine::quota::{self, Quota};
 use statemachine::rejection::Rejection;
 use statemachine::state::{Desired, Disk, ExitReason, Nic, RunStrategy, VmSpec};
-use statemachine::storage::{Allocation, Description, DomainPhase, DomainRecord, MIB, Outcome, own_disks_of};
+use statemachine::storage::{
+    Allocation, Description, DiskContent, DomainPhase, DomainRecord, MIB, Outcome, own_disks_of,
+};
 
 use crate::backup_rules::{finish_all, plan, set_schedule, site, start};
-use crate::escalation::site::{NAS, Site, change, clone_vm, plug, set_phase, snapshot};
+use crate::escalation::site::{NAS, Site, blank_disk, change, clone_vm, plug, restore, set_phase, snapshot};
 use crate::world::backup::{schedule, stored};
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -29,7 +34,7 @@ fn saved(site: &Site, vm: VmId) -> SavedVm {
         spec: spec(site, vm),
         metadata: Default::default(),
         scheduling: Default::default(),
-        disks: [(root(site, vm), disk)].into(),
+        disks: own_disks_of(&spec(site, vm)).map(|id| (id, disk.clone())).collect(),
     }
 }
 
@@ -156,6 +161,109 @@ fn a_live_overwrite_that_cannot_mount_its_backup_changes_and_starts_nothing() {
     assert_eq!((chain(&site, vm), site.state().backup_volumes.len()), (before, 0));
     assert_ne!(site.state().vms.get(&vm).unwrap().desired, Desired::Running);
     rejects(&mut site, command, "its maintenance may remove this backup");
+}
+
+/// `db` with a second disk and UEFI variables.
+fn site_with_three_disks() -> (Site, VmId) {
+    let mut site = site();
+    let vm = site.cluster.vm("db");
+    for name in ["data", "vars"] {
+        site.set_up(blank_disk(name, MIB, NAS));
+    }
+    site.set_up(change(vm, plug("data", false)));
+    let variables = site.state().find_disk("vars").unwrap();
+    let (mut known, mut disk) =
+        (site.state().vms.get(&vm).unwrap().clone(), site.state().disks.get(&variables).unwrap().clone());
+    known.spec = VmSpec { uefi_variables: Some(variables.path()), ..spec(&site, vm) }.into();
+    disk.content = DiskContent::Variables;
+    site.cluster.fold.state.vms.insert(vm, known);
+    site.cluster.fold.state.disks.insert(variables, disk);
+    (site, vm)
+}
+
+fn tops(site: &Site, vm: VmId) -> BTreeMap<DiskId, VolumeId> {
+    own_disks_of(&spec(site, vm)).map(|disk| (disk, site.state().disks.get(&disk).unwrap().top.unwrap())).collect()
+}
+
+/// Returns when the guest runs on its overlays.
+fn overwrite_live(site: &mut Site, vm: VmId, devices: &[&str]) -> JobId {
+    let target = RestoreTarget::Disks { vm, devices: devices.iter().map(ToString::to_string).collect() };
+    let job = JobId(site.cluster.root(restore_live(site, target)).unwrap().seq.0);
+    step(site, job, done());
+    job
+}
+
+fn power_off(site: &mut Site, vm: VmId) {
+    site.set_up(Command::VmStop { vm, mode: statemachine::state::StopMode::PowerOff });
+}
+
+fn snapshot_names(site: &Site, vm: VmId) -> Vec<String> {
+    site.state().snapshots_of(vm).iter().map(|(_, it)| it.name.clone()).collect()
+}
+
+#[test]
+fn a_live_overwrite_keeps_all_old_disks_until_the_last_one_is_copied() {
+    let (mut site, vm) = site_with_three_disks();
+    let old = tops(&site, vm);
+    let remaining = |site: &Site| old.values().filter(|id| site.state().volumes.contains(id)).count();
+    let job = overwrite_live(&mut site, vm, &[]);
+    for outcome in [done(), done(), Some(Outcome::Interrupted), Some(Outcome::Failed("damaged".to_owned()))] {
+        step(&mut site, job, outcome);
+    }
+    site.set_up(StorageCommand::JobCancel { job }.into());
+    assert_eq!((site.state().live_restore_disks().count(), remaining(&site)), (1, 3));
+
+    site.set_up(BackupCommand::RestoreResume { vm }.into());
+    assert_eq!((remaining(&site), snapshot_names(&site, vm).len()), (0, 0));
+}
+
+#[test]
+fn the_fallback_snapshot_returns_the_overwritten_disks_and_releases_the_backup() {
+    for (devices, count) in [(&[][..], 3), (&["extra"][..], 1)] {
+        let (mut site, vm) = site_with_three_disks();
+        let old = tops(&site, vm);
+        let job = overwrite_live(&mut site, vm, devices);
+        site.set_up(StorageCommand::JobCancel { job }.into());
+        power_off(&mut site, vm);
+        let again = restore_live(&site, RestoreTarget::Disks { vm, devices: Vec::new() });
+        rejects(&mut site, again, "its last live restore is not complete");
+
+        let state = site.state();
+        let kept = &state.snapshots_of(vm)[0].1.volumes;
+        assert!(kept.len() == count && kept.iter().all(|(disk, volume)| old[disk] == *volume));
+        let name = format!("before-restore-{job}");
+        site.set_up(restore(&site, "db", &name));
+        let state = site.state();
+        for disk in ["db", "data"].map(|name| state.find_disk(name).unwrap()) {
+            assert_eq!(state.chain_of_disk(disk).unwrap().last().unwrap().0, old[&disk]);
+        }
+        assert!(state.backup_volumes.is_empty());
+
+        // A later restore deletes only its own snapshot.
+        site.set_up(restore_live(&site, RestoreTarget::Disks { vm, devices: Vec::new() }));
+        assert_eq!(snapshot_names(&site, vm), [name]);
+    }
+}
+
+#[test]
+fn a_live_restore_that_overwrites_nothing_or_only_the_variables_leaves_no_snapshot() {
+    let (mut site, vm) = site_with_three_disks();
+    overwrite_live(&mut site, vm, &["efivars"]);
+    assert_eq!(snapshot_names(&site, vm).len(), 0);
+    let mut site = self::site();
+    let (copy, _) = running_from_backup(&mut site);
+    assert_eq!(snapshot_names(&site, copy).len(), 0);
+}
+
+#[test]
+fn the_quota_must_cover_the_fallback_snapshot() {
+    let mut site = site();
+    let (vm, cluster) = (site.cluster.vm("db"), crate::escalation::site::DEFAULT);
+    let used = quota::usage(&site.state(), [cluster])[&cluster].storage_bytes;
+    let quota = Quota { storage_bytes: Some(used), ..Quota::default() };
+    site.set_up(InventoryCommand::QuotaSet { cluster, quota }.into());
+    let command = restore_live(&site, RestoreTarget::Disks { vm, devices: Vec::new() });
+    assert!(matches!(site.cluster.root(command), Err(Rejection::QuotaExceeded { .. })));
 }
 
 #[test]

@@ -31,6 +31,7 @@ mod host_option_rules;
 mod identity_rules;
 mod inbound_rules;
 mod inventory_rules;
+mod key_copy_rules;
 mod live_restore_rules;
 mod mac_rules;
 mod machine_rules;

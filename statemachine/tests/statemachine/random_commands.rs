@@ -287,6 +287,9 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "DomainEncryptionChanged",
         "DomainKeyDefined",
         "DiskEncryptionOrdered",
+        // `key_copy_rules`
+        "HostSealingKeysStored",
+        "DomainKeyConfirmed",
         // `storage_simulation::reservations`
         "DomainReservationsChanged",
         "HostRegistrationGranted",

@@ -117,6 +117,38 @@ fn secrets_survive_recoveries_also_on_a_voter_that_joined_in_between() {
 }
 
 #[test]
+fn secrets_survive_recoveries_on_hosts_that_never_voted() {
+    let dir = TestDir::new();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let mut voter = dir.site("n1");
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    voter.ok(&format!("webhook set audit {url} --kind SiteRecovered --cloud-events"));
+    for (generation, name) in [(1, "n2"), (2, "n3")] {
+        let mut joined = dir.host(name);
+        joined.ok(&format!("join --wait {}", voter.ok("token create")));
+        voter.kill();
+        assert!(!dir.path(name).join("data/identity/ca.key").exists());
+        joined.recover();
+        receive_recovery(&listener, generation);
+        voter = joined;
+    }
+}
+
+#[test]
+fn a_non_voter_replaces_damaged_sealing_keys_and_deletes_them_when_it_leaves() {
+    let dir = TestDir::new();
+    let (n1, n2) = (dir.site("n1"), dir.host("n2"));
+    n2.ok(&format!("join --wait {}", n1.ok("token create")));
+    assert_eq!(dir.sh("cd n2/data/identity; stat -c %a sealing.keys; cp sealing.keys ../../../intact"), "600");
+    dir.sh("truncate -s -5 n2/data/identity/sealing.keys");
+    until("the file is replaced", || dir.sh("cmp -s intact n2/data/identity/sealing.keys || echo differs").is_empty());
+    n2.ok("host maintenance n2 --wait");
+    n2.ok("leave");
+    assert_eq!(dir.sh("find n2/data -name 'sealing.*'"), "");
+}
+
+#[test]
 fn recover_warns_on_a_host_without_the_key() {
     let dir = TestDir::new();
     let mut host = dir.site("n1");

@@ -85,6 +85,7 @@ fn a_panic_in_one_power_fencing_attempt_ends_hostd() {
 #[test]
 fn the_unexpected_return_of_any_long_running_task_ends_hostd() {
     let tasks = "raft-core raft-guard raft-reads raft-pull ca-key leader-metrics certificate-renewal grants-and-fencing \
+                 sealing-keys \
                  lease power-fencing address-report fence-device-checks watchdog-client watchdog-facts planner membership spm-release \
                  placement placement-retry evacuation balancer power-saving event-retention agent liveness-probes vmm-logs serial-logs upgrade storage networks sampler ballooning ksm topology-report cpu-pinning host-devices usb-devices webhooks service-status \
                  watchdog-suspension failover-terms history-check \

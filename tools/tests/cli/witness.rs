@@ -54,6 +54,7 @@ fn a_witness_gets_no_key_and_no_storage_and_can_recover_the_site() {
     until("the witness has the VM in its log", || witness.names("vm") == ["web"]);
     until("n2 has the CA key", || has_ca_key(&dir, "n2"));
     assert!(!has_ca_key(&dir, "w"));
+    assert!(!dir.path("w/data/identity/sealing.keys").exists());
     assert!(!witness.ok("status").contains("CA key"));
     assert!(n1.ok("host show w").contains("it is a witness"));
     let second = dir.host("w2");
@@ -111,6 +112,7 @@ fn a_removed_voter_deletes_the_ca_key_and_rejoins_after_leave() {
     n1.ok("host remove n3");
     until("n3 knows of its removal", || n3.ok("status").contains("run `quorate leave`"));
     until("n3 has deleted the CA key", || !has_ca_key(&dir, "n3"));
+    until("n3 has deleted the sealing keys", || !dir.path("n3/data/identity/sealing.keys").exists());
     assert!(!n3.ok("status").contains("no leader is known"));
     n3.ok("leave");
     join(&n3);

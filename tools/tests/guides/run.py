@@ -631,7 +631,8 @@ def backup(g: Guide) -> None:
     g.sh("quorate template create db1 debian")
     g.run("backup create debian", "is complete")
     g.run("backup restore debian@1")
-    g.parse("backup restore db1 --live", FUSE)
+    for command in ("backup restore db1 --live", "vm stop db1", "job cancel", "snapshot restore db1"):
+        g.parse(command, FUSE)
     g.sh("quorate vm delete db1")
     g.parse("backup files", GUESTFS)
     g.parse("backup extract", GUESTFS)
@@ -799,6 +800,7 @@ def encryption(g: Guide) -> None:
     g.site()
     g.run("storage set")
     g.run("storage export-key")
+    g.run("storage import-key", "your copy is valid")
     g.parse("disk create", DM_CRYPT)
     g.run("storage encryption")
     g.check("quorate storage encryption data", "encrypts new disks: +yes")

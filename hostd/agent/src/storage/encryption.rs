@@ -4,8 +4,8 @@ use std::sync::Weak;
 
 use hostd_api::rows::Message;
 use statemachine::command::StorageReport;
-use statemachine::reasons;
 use statemachine::storage::DomainId;
+use statemachine::{State, reasons};
 use storage::luks::DomainKeys;
 use storage::{Error, Result};
 
@@ -32,7 +32,11 @@ pub(super) fn passphrase(storage: &Storage, domain: DomainId, may_create: bool) 
     log.wait(async move { domain_keys::fetch(&*cluster, domain).await })?.map_err(Error::Refused)
 }
 
-pub(super) fn alarm(storage: &Storage, domain: DomainId, name: &str) -> Option<Message> {
-    storage.member.get().filter(|member| domain_keys::is_missing(member, domain))?;
-    Some(Message::new("storage-key-missing", [("storage", name.to_owned())], reasons::domain_key_missing(&name)))
+pub(super) fn alarm(storage: &Storage, state: &State, domain: DomainId, name: &str) -> Option<Message> {
+    let named = ("storage", name.to_owned());
+    if storage.member.get().is_some_and(|member| domain_keys::is_missing(member, domain)) {
+        return Some(Message::new("storage-key-missing", [named], reasons::domain_key_missing(&name)));
+    }
+    let why = state.is_key_at_risk(domain).then(|| state.single_key_copy_reason(name))?;
+    Some(Message::new("storage-key-single-copy", [named, ("why", why.clone())], why))
 }

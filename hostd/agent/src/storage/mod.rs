@@ -313,7 +313,7 @@ impl Storage {
                 ));
             }
             alarms.extend(reservation::alarms(self, state, *id, name));
-            alarms.extend(encryption::alarm(self, *id, name));
+            alarms.extend(encryption::alarm(self, state, *id, name));
             // Without any path, the domain has the alarm above.
             if let Some(paths) = self.paths(*id).filter(|paths| paths.is_degraded() && paths.active > 0) {
                 let host = state.hosts.get(&self.log.host()).map(|host| host.name.clone()).unwrap_or_default();

@@ -22,6 +22,9 @@ pub struct DomainEncryption {
     pub fingerprint: Option<String>,
     /// The key has to be supplied, after an import from another site or a recovery that has lost it.
     pub is_key_missing: bool,
+    /// Only one host has the key, so no encrypted disk can be created on the domain until a copy is confirmed.
+    #[serde(default)]
+    pub needs_key_copy: bool,
     /// The names of the domain's disks, by their status.
     pub encrypted: Vec<String>,
     pub partial: Vec<String>,
@@ -51,6 +54,7 @@ impl DomainEncryption {
             by_default: state.encrypting_domains.contains(&domain),
             fingerprint: key.map(|key| key.fingerprint.clone()),
             is_key_missing: key.is_some_and(|key| key.secret.is_none()),
+            needs_key_copy: !state.has_key_copy(domain),
             ..DomainEncryption::default()
         };
         let statuses = state.encryption_statuses();

@@ -1,11 +1,12 @@
 //! The keys that unlock the encrypted volumes of storage domains (ADR 92).
 
 use bytes::Bytes;
+use consensus::causes::in_full;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use ring::digest;
 use statemachine::reasons;
-use statemachine::storage::{DomainId, DomainKey};
+use statemachine::storage::{DomainId, DomainKey, KEY_COPIES_LEVEL};
 
 use super::secrets::{self, REQUEST_TIMEOUT, SecretsRequest};
 use crate::cluster::Cluster;
@@ -21,8 +22,30 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+fn fingerprint_of(passphrase: &str) -> String {
+    hex(&digest::digest(&digest::SHA256, passphrase.as_bytes()).as_ref()[..FINGERPRINT_BYTES])
+}
+
+/// The key is derived from the sealing key, so that a host or a site backup whose log lags can still recover it.
 pub async fn generate(member: &Member, domain: DomainId) -> Result<DomainKey, Problem> {
-    seal(member, domain, &hex(&rand::random::<[u8; KEY_BYTES]>())).await
+    let keys = member.authority().sealing_keys().map_err(|error| Problem::new(Code::Internal, in_full(&error)))?;
+    let key = match keys.and_then(|keys| keys.domain_keys(domain).next()) {
+        Some(derived) => derived,
+        // Voters of release 0.4 do not serve the sealing keys.
+        None if member.fold().state.feature_level() < KEY_COPIES_LEVEL => rand::random::<[u8; KEY_BYTES]>(),
+        None => {
+            let why = "cannot generate the key of the storage domain: this host does not have the sealing keys yet";
+            return Err(Problem::new(Code::Retry, why));
+        }
+    };
+    seal(member, domain, &hex(&key)).await
+}
+
+/// The key that this site has generated for the domain, if the log has only its fingerprint, from an import.
+fn derive(member: &Member, domain: DomainId) -> Option<String> {
+    let (keys, fold) = (member.authority().sealing_keys().ok()??, member.fold());
+    let fingerprint = &fold.state.domain_keys.get(&domain)?.fingerprint;
+    keys.domain_keys(domain).map(|key| hex(&key)).find(|passphrase| fingerprint_of(passphrase) == *fingerprint)
 }
 
 /// Accepts a key as people copy it: in either case, and with spaces.
@@ -31,7 +54,7 @@ pub async fn seal(member: &Member, domain: DomainId, typed: &str) -> Result<Doma
     if passphrase.len() != 2 * KEY_BYTES || !passphrase.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return Err(Problem::new(Code::BadRequest, reasons::DOMAIN_KEY_INVALID).with_reason_code());
     }
-    let fingerprint = hex(&digest::digest(&digest::SHA256, passphrase.as_bytes()).as_ref()[..FINGERPRINT_BYTES]);
+    let fingerprint = fingerprint_of(&passphrase);
     let secret = secrets::seal_named(member, KIND, &domain.to_string(), passphrase).await?;
     Ok(DomainKey { fingerprint, secret: Some(secret) })
 }
@@ -54,12 +77,16 @@ pub async fn fetch(cluster: &dyn Cluster, domain: DomainId) -> Result<String, St
 /// Whether the domain has a key that this site cannot use. Only a voter notices one that a recovery has lost.
 pub fn is_missing(member: &Member, domain: DomainId) -> bool {
     let has_secret = member.fold().state.domain_keys.get(&domain).map(|key| key.secret.is_some());
-    has_secret.is_some_and(|has_secret| !has_secret || decrypt(member, domain) == Ok(None))
+    match has_secret {
+        Some(true) => decrypt(member, domain) == Ok(None),
+        Some(false) => derive(member, domain).is_none(),
+        None => false,
+    }
 }
 
 /// `None` if the site never had the key, or a recovery has lost the means to decrypt it.
 pub(super) fn decrypt(member: &Member, domain: DomainId) -> Result<Option<String>, String> {
     let (keys, fold) = (secrets::load_keys(member)?, member.fold());
     let sealed = fold.state.domain_keys.get(&domain).and_then(|key| key.secret.as_ref());
-    Ok(sealed.and_then(|sealed| keys.open_named(KIND, &domain.to_string(), sealed)))
+    Ok(sealed.and_then(|sealed| keys.open_named(KIND, &domain.to_string(), sealed)).or_else(|| derive(member, domain)))
 }

@@ -1,5 +1,5 @@
 //! Secrets of fence devices, iSCSI domains and LUNs, webhooks, directories, TOTP, backup repositories and the site
-//! certificate. The log stores them encrypted with the [`encryption`] keys, which only voters have.
+//! certificate. The log stores them encrypted with the [`encryption`] keys, which only voters use.
 //!
 //! The host that receives a password from a user has the leader encrypt it. A host with a power order has a voter
 //! decrypt it.

@@ -86,7 +86,9 @@ routes! {
     export_key(writer, domain: Path, _: Body<EmptyBody>) -> DomainPassphrase
         => encryption::export_key(&writer, &domain).await?;
 
-    /// Supplies the key of an imported domain. Any other key than the one that the domain has is rejected.
+    /// Supplies the key of an imported domain, or confirms that a copy of the key exists outside the site.
+    ///
+    /// Any other key than the one that the domain has is rejected.
     PUT "/v1/storage/{domain}/key" [Administer]
     import_key(writer, domain: Path, body: SecretBody<DomainPassphrase>(&domain)) -> WriteResponse
         => encryption::import_key(&writer, &domain, body).await?;

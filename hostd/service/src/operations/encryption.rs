@@ -5,7 +5,7 @@ use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::{DiskEncryption, DomainEncryption, DomainPassphrase, find};
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, SecretText};
-use statemachine::command::StorageCommand;
+use statemachine::command::{Actor, StorageCommand, StorageReport};
 
 use super::{FilteredReader, Reader, Writer, disks};
 use crate::power::domain_keys;
@@ -14,7 +14,7 @@ pub async fn of_domain(reader: &Reader, name: &str, query: &ReadQuery) -> Result
     let fold = reader.host.member.read(query).await?;
     let domain = find::domain(&fold.state, name)?;
     let mut item = DomainEncryption::of(&fold.state, domain);
-    item.is_key_missing |= domain_keys::is_missing(&reader.host.member, domain);
+    item.is_key_missing = domain_keys::is_missing(&reader.host.member, domain);
     Ok(Item { applied_seq: fold.head.seq, item })
 }
 
@@ -46,8 +46,10 @@ pub async fn export_key(writer: &Writer, name: &str) -> Result<DomainPassphrase,
     }
     let (domain, member) = (writer.domain(name).await?, &writer.host.member);
     if !writer.current_fold().await?.state.domain_keys.contains(&domain) {
-        let key = domain_keys::generate(member, domain).await?;
-        writer.write(StorageCommand::DomainSetKey { domain, key }.into()).await?;
+        // `DomainSetKey` would count as a confirmation, but the caller has not saved the key yet.
+        let (host, key) = (member.own(), domain_keys::generate(member, domain).await?);
+        let report = StorageCommand::Report { host, report: StorageReport::KeyCreated { domain, key } };
+        member.propose(Actor::Host(host), None, report.into()).await?;
     }
     let key = domain_keys::fetch(member.node(), domain).await;
     let key = key.map_err(|why| Problem::new(Code::StorageFailed, why).with_reason_code())?;

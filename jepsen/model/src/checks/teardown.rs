@@ -171,9 +171,10 @@ fn is_permanent(entry: &StateEntry) -> bool {
         Processor(..) | Machine(..) | HostTopology(..) | HostLabels(..) | BusyHost(..) | Upgrade(..) | Fencings(..)
         | FenceDevices(..) | FenceDeviceChecks(..) | FailingFenceDevices(..) | PowerOrder(..) | StoppedService(..)
         | SuspendedWatchdog(..) | HostOverlay(..) | HostNetwork(..) | HostDevices(..) | VfCount(..)
-        | HostCapabilities(..) | HostAddresses(..) | PathFailures(..) | HostNetworkOptions(..) => true,
+        | HostCapabilities(..) | HostAddresses(..) | PathFailures(..) | HostNetworkOptions(..)
+        | SealingKeyHolder(..) => true,
         // A deleted domain keeps its data, and may be imported again.
-        DomainKey(..) => true,
+        DomainKey(..) | ConfirmedDomainKey(..) => true,
         // History.
         RemovedHost(..) | History(..) | Token(..) | Session(..) | TokenUser(..) | TokenCreator(..) | TokenIssuers(..) | EndedJob(..)
         | TpmReset(..) | EndedBackupTask(..) | BackupGroup(..) | ExternalEventId(..) => true,

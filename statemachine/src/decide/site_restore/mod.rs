@@ -168,7 +168,9 @@ const _: fn(&State) = |state| {
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,
         host_devices: _, host_capabilities: _, vf_counts: _, device_bookings: _, path_failures: _, host_addresses: _,
         host_network_options: _, encrypting_domains: _, encrypted_disks: _, image_sources: _,
+        sealing_key_holders: _,
         // No credential, trust or access.
+        confirmed_domain_keys: _,
         data_centers: _, clusters: _, removed_hosts: _, vm_names: _, remembered: _, guests: _, migrations: _, pauses: _,
         disk_faults: _, plugs: _, memory_targets: _, processors: _, migration_policies: _, shutdowns: _, setbacks: _,
         losses: _, disarmed: _, affinity_groups: _, vm_scheduling: _, host_labels: _, cluster_options: _, busy_hosts: _,

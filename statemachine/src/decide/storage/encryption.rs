@@ -2,12 +2,18 @@
 
 use super::RuleResult;
 use super::draft::{Draft, state_error};
+use crate::command::{BackupCommand, Command};
 use crate::decide::validate;
-use crate::event::{DiskEncryptionOrdered, DomainEncryptionChanged, DomainKeyDefined};
+use crate::event::{
+    DiskEncryptionOrdered, DomainEncryptionChanged, DomainKeyConfirmed, DomainKeyDefined, HostSealingKeysStored,
+};
+use crate::ids::HostId;
 use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::State;
-use crate::storage::{DiskContent, DiskId, DomainId, DomainKey, Job, JobStep, NewVolume, Source, disks_of};
+use crate::storage::{
+    DiskContent, DiskId, DomainId, DomainKey, Job, JobStep, KEY_COPIES_LEVEL, NewVolume, Source, disks_of,
+};
 
 const FINGERPRINT_DIGITS: usize = 32;
 
@@ -19,8 +25,31 @@ pub(super) fn set_default(draft: &mut Draft<'_>, domain: DomainId, by_default: b
     Ok(())
 }
 
+pub(super) fn supply_key(draft: &mut Draft<'_>, domain: DomainId, key: &DomainKey) -> RuleResult {
+    set_key(draft, domain, key)?;
+    let is_confirmed = draft.state.confirmed_domain_keys.get(&domain) == Some(&key.fingerprint);
+    if !is_confirmed && draft.base.level() >= KEY_COPIES_LEVEL {
+        let (name, fingerprint) = (draft.domain(domain)?.name, key.fingerprint.clone());
+        draft.emit(DomainKeyConfirmed { domain, name, fingerprint });
+    }
+    Ok(())
+}
+
+pub(super) fn record_key_holder(draft: &mut Draft<'_>, host: HostId) -> RuleResult {
+    draft.context().host(host)?;
+    // The leader's copy must still count when another host leads.
+    let leader = draft.state.leaders.get(&draft.state.site_id()).copied();
+    for host in leader.into_iter().chain([host]) {
+        let is_eligible = draft.state.hosts.get(&host).is_some_and(|it| !it.is_witness());
+        if is_eligible && !draft.state.sealing_key_holders.contains(&host) {
+            draft.emit(HostSealingKeysStored { host });
+        }
+    }
+    Ok(())
+}
+
 /// A key is never replaced by another, because a typing error would then lock all volumes.
-pub(super) fn set_key(draft: &mut Draft<'_>, domain: DomainId, key: &DomainKey) -> RuleResult {
+fn set_key(draft: &mut Draft<'_>, domain: DomainId, key: &DomainKey) -> RuleResult {
     let (name, known) = (draft.domain(domain)?.name, draft.state.domain_keys.get(&domain));
     if key.secret.is_none() {
         return Err(validate::invalid("key", reasons::DOMAIN_KEY_INVALID));
@@ -65,6 +94,26 @@ pub(super) fn order_for_job(draft: &mut Draft<'_>, job: &Job) {
             draft.emit(DiskEncryptionOrdered { disk: new.disk });
         }
     }
+}
+
+/// Rejects a job that creates an encrypted disk, or moves one, under a key that has no second copy. Other jobs pass,
+/// because the snapshots and backups of existing disks must continue. The disks of a drill are temporary.
+pub(super) fn check_key_copies(draft: &Draft<'_>, job: &Job) -> RuleResult {
+    if matches!(&draft.base.request.command, Command::Backup(it) if matches!(**it, BackupCommand::DrillReport { .. })) {
+        return Ok(());
+    }
+    let state = &draft.state;
+    let is_new = |new: &&NewVolume| state.disks.get(&new.disk).is_some_and(|disk| disk.top.is_none());
+    let mut domains = job.steps.iter().flat_map(|step| match step {
+        JobStep::Make { volumes, .. } => {
+            volumes.iter().filter(is_new).filter(|new| is_required(state, new)).map(|new| new.domain).collect()
+        }
+        JobStep::Move { disk, domain } if state.encrypts(*disk, *domain) => vec![*domain],
+        _ => Vec::new(),
+    });
+    let Some(domain) = domains.find(|domain| !state.has_key_copy(*domain)) else { return Ok(()) };
+    let name = draft.domain(domain)?.name;
+    Err(state_error(EntityKind::Domain, &name, state.single_key_copy_reason(&name)))
 }
 
 /// Encrypted data never gets a plain copy. Nor do the memory and the TPM state of a VM with an encrypted disk.

@@ -99,6 +99,7 @@ impl JobRequest {
         super::backup::live::check_job(&draft.state, &job)?;
         crate::decide::vm_import::check_job(&draft.state, &job)?;
         super::encryption::order_for_job(draft, &job);
+        super::encryption::check_key_copies(draft, &job)?;
         let needs = needs(&draft.state, &job);
         job.domains.extend(domains(&draft.state, &job).into_iter().chain(needs.keys().copied()));
         job.ordered_ms = draft.base.clock_ms();

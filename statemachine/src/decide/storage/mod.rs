@@ -67,7 +67,7 @@ command_table! {
     DomainSetReservations { domain, is_enabled }: level 13, role Admin => reservation::set(draft, *domain, *is_enabled);
     DomainSetEncryption { domain, by_default }: level 13, role Admin
         => encryption::set_default(draft, *domain, *by_default);
-    DomainSetKey { domain, key }: level 13, role Admin => encryption::set_key(draft, *domain, key);
+    DomainSetKey { domain, key }: level 13, role Admin => encryption::supply_key(draft, *domain, key);
     DomainSweep { domain }: level 11, role Leader => domain::sweep(draft, *domain);
 
     DiskCreate { disk, from: from @ DiskOrigin::Blank }:
@@ -157,6 +157,8 @@ command_table! {
     Report { host, report: report @ (StorageReport::Reservation { .. } | StorageReport::KeyCreated { .. }) }:
         level 13, role Host(*host)
         => handle_report(draft, *host, report);
+    Report { host, report: report @ StorageReport::SealingKeysStored }: level 14, role Host(*host)
+        => handle_report(draft, *host, report);
     Report { host, report }: level 11, role Host(*host) => handle_report(draft, *host, report);
 }
 
@@ -201,6 +203,7 @@ fn handle_report(draft: &mut Draft<'_>, host: HostId, report: &StorageReport) ->
         StorageReport::Synchronized { token } => mirror::synchronized(draft, host, *token),
         StorageReport::Reservation { domain, report } => reservation::report(draft, host, *domain, report),
         StorageReport::KeyCreated { domain, key } => encryption::offer_key(draft, *domain, key),
+        StorageReport::SealingKeysStored => encryption::record_key_holder(draft, host),
         StorageReport::Ended { token, outcome } => outcome::ended(draft, host, *token, outcome),
     }
 }

@@ -132,6 +132,7 @@ impl CompletedAttempt<'_> {
             }
             (JobStep::Replace { disk, by }, _) => {
                 replace(draft, *disk, by)?;
+                super::backup::fallback::remove_if_restored(draft, *disk);
                 if draft.state.has_unsettled_header(*disk) {
                     return Ok(vec![JobStep::Make {
                         volumes: vec![job::layer_on(draft, *disk)?],
@@ -205,6 +206,7 @@ impl CompletedAttempt<'_> {
             }
             StepEffect::RenewGeneration => generation::renew(draft, vm),
             StepEffect::Start => {
+                super::backup::fallback::create(draft, vm, self.attempt.job, before);
                 generation::renew(draft, vm);
                 draft.apply_rule(|context| crate::decide::vm::want_running(context, vm))?;
             }

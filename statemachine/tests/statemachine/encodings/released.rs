@@ -22,6 +22,8 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::TokenIssuers", "Event::TokenIssuerRecorded"),
     ("StateEntry::ShutdownOptions", "Event::VmShutdownConfigured"),
     ("StateEntry::FailedShutdown", "Event::VmShutdownTimedOut"),
+    ("StateEntry::SealingKeyHolder", "Event::HostSealingKeysStored"),
+    ("StateEntry::ConfirmedDomainKey", "Event::DomainKeyConfirmed"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

@@ -4,7 +4,9 @@ use statemachine::Event;
 use statemachine::command::{
     CloneSource, Command, DiskOrigin, NewDisk, StorageCommand, StorageReport, VmChange, VmSpecChange,
 };
-use statemachine::event::{DiskEncryptionOrdered, DomainEncryptionChanged, DomainKeyDefined};
+use statemachine::event::{
+    DiskEncryptionOrdered, DomainEncryptionChanged, DomainKeyConfirmed, DomainKeyDefined, HostSealingKeysStored,
+};
 use statemachine::state::{Disk, Sealed};
 use statemachine::storage::EncryptionStatus::{self, Encrypted, Partial, Unencrypted};
 use statemachine::storage::{Allocation, Description, DiskId, DomainId, DomainKey, MIB, extents};
@@ -18,6 +20,13 @@ pub fn sample_events() -> [Event; 3] {
         DomainEncryptionChanged { domain: SAN, name: "san".to_owned(), by_default: true }.into(),
         DomainKeyDefined { domain: SAN, name: "san".to_owned(), definition: key('a') }.into(),
         DiskEncryptionOrdered { disk: DiskId(SAN.0) }.into(),
+    ]
+}
+
+pub fn key_copy_events(host: statemachine::HostId) -> [Event; 2] {
+    [
+        HostSealingKeysStored { host }.into(),
+        DomainKeyConfirmed { domain: SAN, name: "san".to_owned(), fingerprint: key('a').fingerprint }.into(),
     ]
 }
 

@@ -82,6 +82,9 @@ impl Site {
         let mut site =
             Site { cluster: Cluster::of(3), medium, oracle, workers, guests, stopped, events, fault: Ok(()) };
         site.leader_task(Command::SpmGrant { data_center: DataCenterId(1), host: site.cluster.host(1) });
+        for index in 0..3 {
+            site.report(site.cluster.host(index), StorageReport::SealingKeysStored).expect("a host of the site");
+        }
         for (name, domain) in [("web", NAS), ("db", SAN)] {
             add_domain(&mut site.cluster, domain);
             site.ok(StorageCommand::DomainStock { domain, items: Vec::new() });

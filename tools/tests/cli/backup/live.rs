@@ -130,6 +130,46 @@ fn with_kvm_with_fuse_a_live_restore_loses_no_write_when_repository_worker_and_h
 }
 
 #[test]
+fn with_kvm_with_fuse_a_live_overwrite_from_a_damaged_backup_keeps_the_old_disks() {
+    let dir = TestDir::new();
+    let mounts = Mounts(&dir);
+    let mut host = site_with_web(&dir, "");
+    dir.sh("head -c 8M /dev/urandom >data.raw");
+    host.ok("disk upload data.raw --name data");
+    host.ok("vm hotplug web --disk id=data,path=disk:data");
+    back_up(&host, "web");
+    let checksums = |host: &Host| {
+        ["root", "data"].map(|disk| {
+            host.when_idle(&format!("disk download {disk} downloaded"));
+            dir.sh("sha256sum <downloaded; rm downloaded")
+        })
+    };
+    let write = |host: &Host| ["root", "data"].iter().for_each(|disk| host.qemu_io(disk, "write -P 7 4M 64k"));
+    let (backed_up, snapshots) = (checksums(&host), host.snapshots("web"));
+    write(&host);
+    host.when_idle("backup restore web --overwrite --live");
+    host.ok("vm stop web --power-off --wait");
+    assert_eq!((checksums(&host), host.snapshots("web")), (backed_up.clone(), snapshots));
+
+    until("the overlays are merged", || {
+        host.ok("disk paths root").lines().count() + host.ok("disk paths data").lines().count() == 2
+    });
+    until("the backup is unmounted", || mounts.list().is_empty());
+    write(&host);
+    let current = checksums(&host);
+    assert_ne!(current, backed_up);
+    dir.sh("dd if=/dev/zero of=$(ls -S vault/data/*/* | head -1) bs=4k seek=1500 count=1 conv=notrunc status=none");
+    let job = host.json("backup restore web --overwrite --live --no-wait")["seq"].take();
+    until("the copy has failed", || host.ok("status").contains("live restore is stalled"));
+    host.restart();
+    host.ok("vm stop web --power-off --wait");
+    until("the job is canceled", || host.try_to(&format!("job cancel {job}")).is_ok());
+    host.when_idle(&format!("snapshot restore web before-restore-{job}"));
+    assert_eq!(checksums(&host), current);
+    until("the backup is unmounted", || mounts.list().is_empty());
+}
+
+#[test]
 fn with_kvm_with_fuse_another_site_completes_the_live_restore_of_a_lost_host() {
     let dir = TestDir::new();
     let _mounts = Mounts(&dir);

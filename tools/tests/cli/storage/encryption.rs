@@ -37,6 +37,11 @@ fn assert_no_plain_text(dir: &TestDir, text: &str) {
     assert_eq!(dir.sh(&format!("grep -rlF '{text}' one two || true")), "");
 }
 
+fn confirm_key(dir: &TestDir, host: &Host, domain: &str) {
+    fs::write(dir.path("saved.key"), host.ok(&format!("storage export-key {domain}"))).unwrap();
+    host.ok(&format!("storage import-key {domain} --key-file ~/saved.key"));
+}
+
 /// The image in the top volume of a disk, decrypted by cryptsetup alone.
 fn decrypt(dir: &TestDir, host: &Host, disk: &str) {
     let shown = host.json(&format!("disk show {disk}"))["item"].take();
@@ -59,6 +64,10 @@ fn with_luks_no_operation_leaves_plain_text_and_another_site_needs_the_key() {
     host.ok("storage create two --path ~/two");
     host.ok("disk upload writer.raw --name plain --storage one");
     assert_ne!(dir.sh(&format!("grep -rlF '{MARKER}' one || true")), "", "the search finds plain text");
+    host.ok("storage export-key one");
+    host.rejects("disk copy plain raw --encrypted", "the only host that has their key");
+    confirm_key(&dir, &host, "one");
+    confirm_key(&dir, &host, "two");
     host.ok("disk copy plain raw --encrypted --preallocated");
     host.ok("disk delete plain");
     until("the plain disk is gone", || dir.volumes().len() == 1);
@@ -130,4 +139,40 @@ fn with_kvm_with_luks_a_guest_migrates_with_its_encrypted_local_disk_and_saves_n
     leader.when_idle("snapshot restore web kept");
     leader.ok("vm start web --wait");
     assert_eq!(boots(&wait_for_progress(&leader, "web", "web-root")), 1, "the guest resumed without rebooting");
+}
+
+#[test]
+fn with_luks_encrypted_disks_survive_the_loss_of_the_only_voter() {
+    if !is_with_dm_crypt() {
+        return;
+    }
+    let dir = TestDir::new();
+    let (mut n1, mut n2, image) = (dir.site("n1"), dir.host("n2"), marked_image(&dir));
+    n2.ok(&format!("join --wait {}", n1.ok("token create")));
+    for domain in ["one", "two"] {
+        n1.ok(&format!("storage create {domain} --shared ~/{domain}"));
+        n1.ok(&format!("storage set {domain} --encrypt true"));
+    }
+    n1.ok("disk upload writer.raw --name known --storage one");
+    n2.catch_up();
+    n2.save_state("lagging");
+    // The log that n2 recovers from has neither this disk nor the key of its domain.
+    n1.ok("disk upload writer.raw --name missed --storage two");
+    n1.release_domain("two");
+    n1.kill();
+    n2.restore_state("lagging");
+    n2.recover();
+
+    n2.ok("storage activate one");
+    assert!(n2.content("known") == image);
+    n2.ok("storage delete two --force");
+    n2.ok("storage import two --shared ~/two --force");
+    assert!(n2.content("missed") == image);
+    assert_no_plain_text(&dir, MARKER);
+
+    let alarm = "disks of storage domain one would be lost";
+    assert!(n2.ok("status").contains(alarm));
+    n2.rejects("disk create new --size 1MiB --storage one", alarm);
+    confirm_key(&dir, &n2, "one");
+    assert!(!n2.ok("status").contains(alarm));
 }

@@ -192,6 +192,9 @@ pub async fn restore_with(
         return Ok(RestoreResponse { write, warnings });
     }
     if body.mode == RestoreMode::Overwrite {
+        if body.live {
+            check_leader_keeps_old_disks(&writer.host.member)?;
+        }
         let id = writer.vm(&name).await?;
         let present = fold.state.vms.get(&id).filter(|_| body.disks.is_empty());
         if let Some(present) = present.filter(|_| info.label.vm_id == id.to_string()) {
@@ -294,6 +297,16 @@ fn check_options(body: &BackupRestore) -> Result<(), Problem> {
         _ => return Ok(()),
     };
     Err(Problem::new(Code::BadRequest, why))
+}
+
+/// The leader's rules decide, and those of release 0.4 discard the old disks as soon as the guest starts.
+fn check_leader_keeps_old_disks(member: &crate::member::Member) -> Result<(), Problem> {
+    const FALLBACK_SNAPSHOT_LEVEL: u32 = 14;
+    let fold = member.fold();
+    let leader = member.raft().leader.and_then(|id| fold.state.hosts.get(&id));
+    let Some(leader) = leader.filter(|it| it.facts.feature_level < FALLBACK_SNAPSHOT_LEVEL) else { return Ok(()) };
+    let why = format!("the leader {} runs an earlier release, whose live restore would not keep the old disks", leader.name);
+    Err(Problem::new(Code::BadRequest, why).action("restore without --live, or upgrade that host"))
 }
 
 /// Another disk that was attached under the id of a device in the backup is overwritten only if the user names it.

@@ -1,11 +1,12 @@
 //! Live restore: a restore whose guest starts on overlays above backup volumes ([`crate::backup`]).
 //!
 //! The first step gives every disk its top. From then on the job counts as having created them, so neither a failure
-//! nor a cancellation removes anything that the guest has written.
+//! nor a cancellation removes anything that the guest has written. The disks that it overwrites stay in a
+//! [`super::fallback`] snapshot.
 
 use super::{repository, restore};
 use crate::backup::BackupWork;
-use crate::command::RestoreOrder;
+use crate::command::{RestoreOrder, RestoreTarget};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::RuleResult;
 use crate::decide::storage::draft::{Draft, state_error};
@@ -24,8 +25,19 @@ use crate::storage::{
 pub(super) fn restore(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult {
     let (mut job, bases) = start_on_overlays(draft, order)?;
     check_dependable(&draft.state, order)?;
+    check_no_other_live_restore(draft, order)?;
     job.0.kind = JobKind::LiveRestore;
     fetch(draft, job, &bases).map(|()| crate::decide::storage::tpm::reset_if_copy(draft, order))
+}
+
+/// A fallback snapshot of incomplete disks would itself depend on a backup.
+fn check_no_other_live_restore(draft: &Draft<'_>, order: &RestoreOrder) -> RuleResult {
+    let RestoreTarget::Disks { vm, .. } = &order.target else { return Ok(()) };
+    let known = draft.vm(*vm)?;
+    match draft.state.runs_from_backup(&known.spec) {
+        true => Err(wrong_state(&known, reasons::live_restore_repeated(&known.name))),
+        false => Ok(()),
+    }
 }
 
 /// The guest's writes are useless without the backup, so it must not be about to expire, or be known as damaged.
@@ -109,10 +121,12 @@ pub(in crate::decide::storage) fn defers_merge(state: &State, job: &Job) -> bool
 
 /// Rejects the jobs that would read a backup volume, or keep it in a snapshot.
 pub(in crate::decide::storage) fn check_job(state: &State, job: &Job) -> RuleResult {
+    let reverts =
+        |step: &JobStep| matches!(step, JobStep::Make { then: StepEffect::Restore { preview: false, .. }, .. });
     match job.kind {
         JobKind::LiveRestore | JobKind::Merge | JobKind::CheckpointMerge => Ok(()),
-        // Overwriting is the way out if the backup turns out to be damaged.
-        JobKind::Restore if job.backup_sources().next().is_some() => Ok(()),
+        // Another backup or a snapshot is the way out if the backup turns out to be damaged.
+        JobKind::Restore if job.backup_sources().next().is_some() || job.steps.iter().any(reverts) => Ok(()),
         _ => job.locks.iter().try_for_each(|disk| check_disk(state, *disk)),
     }
 }

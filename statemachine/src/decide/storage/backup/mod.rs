@@ -2,6 +2,7 @@
 
 pub(in crate::decide) mod drill;
 mod exclusion;
+pub(super) mod fallback;
 pub(super) mod group;
 pub(in crate::decide) mod live;
 mod lost;

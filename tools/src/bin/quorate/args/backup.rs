@@ -221,6 +221,8 @@ pub struct BackupRestoreArgs {
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_pair)]
     pub network: Vec<(String, String)>,
     /// Start the VM at once, and copy its data while it runs
+    ///
+    /// With --overwrite, the snapshot `before-restore-JOB` keeps the old disks until the copy is complete.
     #[arg(long)]
     pub live: bool,
     /// Restore what is readable of a damaged backup, with zeros for the rest

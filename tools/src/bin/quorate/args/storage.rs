@@ -176,7 +176,9 @@ pub enum StorageCommand {
     /// Print the key that unlocks a domain's encrypted disks; keep a copy outside the site
     #[command(after_help = "Example:\n  quorate storage export-key data >data.key")]
     ExportKey { domain: String },
-    /// Supply the key of a domain that was imported from another site
+    /// Confirm that you have saved a domain's key, or supply that of a domain from another site
+    ///
+    /// A site of one host encrypts nothing until the key is confirmed, or the site is backed up.
     #[command(after_help = "Example:\n  quorate storage import-key data --key-file data.key")]
     ImportKey {
         domain: String,

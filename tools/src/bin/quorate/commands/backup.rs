@@ -195,6 +195,14 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     if live {
         output::advise(context.format, &printable(&format!("VM {name} starts now, while its data is copied")));
     }
+    if live && overwrite {
+        let job = write.seq;
+        let advice = format!(
+            "snapshot before-restore-{job} keeps its old disks until the copy is complete; to return to them, stop the \
+             VM, and run `quorate job cancel {job}` and `quorate snapshot restore {name} before-restore-{job}`"
+        );
+        output::advise(context.format, &printable(&advice));
+    }
     let state = if live { "it no longer depends on the repository" } else { "it is stopped" };
     job::finish(context, &write, follow, &printable(&format!("VM {name} restored from backup {id} of {at}; {state}")))
         .await

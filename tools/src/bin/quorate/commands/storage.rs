@@ -76,7 +76,7 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
         StorageCommand::ImportKey { domain, key_file } => {
             let body = DomainPassphrase { key: password::read(&key_file)? };
             let response = client.put(&["v1", "storage", &domain, "key"], &body).await?;
-            confirm(context, &response, &format!("storage domain {domain} has its key"))
+            confirm(context, &response, &format!("storage domain {domain} has its key, and your copy is valid"))
         }
         StorageCommand::Change { domain, encrypt: Some(by_default), .. } => {
             set_encryption(context, &domain, by_default).await
@@ -125,7 +125,7 @@ async fn set_encryption(context: &Context, domain: &str, by_default: bool) -> Re
     if by_default {
         let advice = format!(
             "the disks that it has now are unchanged; keep the output of `quorate storage export-key {domain}` outside the \
-             site"
+             site, and confirm it with `quorate storage import-key {domain} --key-file FILE`"
         );
         output::advise(context.format, &advice);
     }

@@ -188,7 +188,9 @@ impl Show for Item<BackupStatus> {
             let drill = vm.drill.last.as_ref().and_then(|last| Some(format!("drill: {}", last.failure.as_ref()?)));
             let restore = vm.live_restore.map(|status| match status {
                 LiveRestoreStatus::Copying => "live restore in progress: see `quorate job list`".to_owned(),
-                LiveRestoreStatus::Stopped => format!("live restore stopped: run `quorate backup resume {}`", vm.name),
+                LiveRestoreStatus::Stopped => {
+                    format!("live restore stopped: run `quorate backup resume {}`, or restore a snapshot", vm.name)
+                }
             });
             table.row(vec![
                 vm.name.clone(),

@@ -97,6 +97,10 @@ impl Show for Item<DomainEncryption> {
         table.field("encrypts new disks", yes_no(found.by_default));
         let missing = if found.is_key_missing { ", missing on this site" } else { "" };
         table.field("key", found.fingerprint.as_ref().map_or("none yet".to_owned(), |it| format!("{it}{missing}")));
+        if found.needs_key_copy && !found.is_key_missing {
+            table
+                .field("copy of the key", "none, so no disk can be encrypted; see `quorate storage import-key --help`");
+        }
         table.field("encrypted", listed(&found.encrypted));
         table.field("partly encrypted", listed(&found.partial));
         table.field("unencrypted", listed(&found.unencrypted));
