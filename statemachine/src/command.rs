@@ -714,6 +714,18 @@ pub enum Command {
         desired_at: Seq,
         timeout_ms: u64,
     },
+    /// The files that the host has under disk paths of the VM. `epoch` is that of its permit, if it is about to open them.
+    ReportVmPaths {
+        host: HostId,
+        vm: VmId,
+        epoch: Option<Epoch>,
+        files: std::collections::BTreeMap<String, crate::state::FileIdentity>,
+    },
+    /// Binds the writable disk paths of a stopped VM to the files of `host`.
+    VmRebind {
+        vm: VmId,
+        host: HostId,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

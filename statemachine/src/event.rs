@@ -722,6 +722,14 @@ events! {
     580 HostSealingKeysStored level 14 { host: HostId }
     /// An administrator has supplied the key of the domain, and so has a copy of it outside the site.
     581 DomainKeyConfirmed level 14 { domain: DomainId, name: String, fingerprint: String }
+    /// The host has identified the files under these disk paths. Other hosts must reach the same files to run the VM.
+    540 VmPathsRecorded level 14 {
+        vm: VmId,
+        host: HostId,
+        files: std::collections::BTreeMap<String, crate::state::FileIdentity>,
+    }
+    /// An administrator declared that the files of this host have the VM's data.
+    541 VmPathsRebound level 14 { vm: VmId, host: HostId }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -1029,6 +1037,8 @@ impl Event {
             Event::VmRebootRequested(e) => vec![vm(&e.vm)],
             Event::VmShutdownConfigured(e) => vec![vm(&e.vm)],
             Event::VmShutdownTimedOut(e) => vec![vm(&e.vm), host(&e.host)],
+            Event::VmPathsRecorded(e) => vec![vm(&e.vm), host(&e.host)],
+            Event::VmPathsRebound(e) => vec![vm(&e.vm), host(&e.host)],
             Event::AnnotationsChanged(e) => match e.object {
                 AnnotatedObject::Site => Vec::new(),
                 AnnotatedObject::Vm(id) => vec![vm(&id)],

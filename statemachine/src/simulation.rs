@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::command::{Actor, Command, ReportId, Request, ReservationReport, StorageCommand, StorageReport};
+use crate::command::{
+    Actor, Command, PlacementCommand, ReportId, Request, ReservationReport, StorageCommand, StorageReport,
+};
 use crate::evacuation::{self, EvacuationAction};
 use crate::fencing::{self, eviction, protection::Protection};
 use crate::fold::{Answer, Decision, Fold};
@@ -142,9 +144,9 @@ impl Rehearsal {
 
     /// Decides a command from [`Self::upcoming`], unchanged or with preflight check failures added.
     pub fn give(&mut self, command: Command) {
-        let vm = match command {
-            Command::VmPlace { vm, .. } | Command::VmMigrate { vm, .. } => Some(vm),
-            _ => None,
+        let vm = match &command {
+            Command::Considered { placing, .. } => Some(placing.vm()),
+            command => PlacementCommand::of(command).map(|placing| placing.vm()),
         };
         let decided = self.decide(Actor::Duty(self.leader), command);
         // Other VMs that wait for capacity may take it too, but they are not part of the result.

@@ -47,6 +47,7 @@ if [ -e "$0/fake-vmm" ]; then
     mount --rbind /dev /media; mount -t tmpfs none /dev; ln -s /media/* /dev; rm -f /dev/kvm; touch /dev/kvm
 fi
 [ ! -e "$0/boot_id" ] || mount --bind "$0/boot_id" /proc/sys/kernel/random/boot_id
+[ ! -e "$0/own-images" ] || mount --bind "$0/own-images" "$0/../images"
 exec "$@"
 """
 
@@ -155,7 +156,7 @@ def run(home: str, owner_pid: int) -> None:
         with open(lock_path) as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
     command = [program("hostd"), "--config", f"{home}/hostd.toml"]
-    if any(os.path.exists(f"{home}/{it}") for it in ("no-cgroups", "boot_id", "fake-vmm")):
+    if any(os.path.exists(f"{home}/{it}") for it in ("no-cgroups", "boot_id", "fake-vmm", "own-images")):
         command = ["unshare", "--mount", "sh", "-ec", MOUNTS, home, *command]
     # Python ignores these signals, and hostd would inherit that.
     os.execve("/usr/bin/env", ["env", "--default-signal=PIPE,XFSZ", *command], hostd_environment(home))

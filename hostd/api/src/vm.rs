@@ -227,6 +227,14 @@ pub struct VmMigrate {
     pub host: Option<String>,
 }
 
+/// `POST /v1/vms/{id}/rebind`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VmRebind {
+    /// Name or id of the host whose files have the VM's data.
+    pub host: String,
+}
+
 /// A migration in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MigrationView {

@@ -66,6 +66,8 @@ pub mod kind {
     pub const LLDP_NEIGHBORS: PeerKind = PeerKind(0x0220);
     /// The liveness probes that a guest has passed before it migrates to the receiving host.
     pub const PASSED_PROBES: PeerKind = PeerKind(0x0230);
+    /// Which file the receiving host has under a disk path.
+    pub const FILE_IDENTITY: PeerKind = PeerKind(0x0240);
     /// The leader is to compare a user's TOTP code.
     pub const TOTP: PeerKind = PeerKind(0x0250);
     /// A host requests the keys that decrypt the site's secrets.

@@ -45,6 +45,7 @@ use crate::power;
 use crate::power::agents::Agents;
 use crate::power::checks::{self, Checks};
 use crate::power::secrets::SecretsHandler;
+use crate::reconcile::path_binding::FileIdentityHandler;
 use crate::reconcile::preflight::{Preflight, PreflightHandler};
 use crate::reconcile::probe_handover::PassedProbesHandler;
 use crate::reconcile::{self, AgentConfig, AgentError, AgentHandle};
@@ -279,7 +280,8 @@ fn router(
         .route(HEARTBEAT, heartbeats)
         .route(kind::ADDRESS, Arc::new(AddressHandler(weak.clone())))
         .route(kind::FAILING_TASKS, Arc::new(TaskReportHandler(weak.clone())))
-        .route(kind::MAY_RUN, Arc::new(PreflightHandler(able.clone())))
+        .route(kind::MAY_RUN, Arc::new(PreflightHandler(able.clone(), weak.clone())))
+        .route(kind::FILE_IDENTITY, Arc::new(FileIdentityHandler(config.allowed_paths.clone())))
         .route(kind::UDP_FLOWS, Arc::new(FlowHandler(networks.clone())))
         .route(kind::CONNECTIONS, Arc::new(ConnectionHandler(networks.clone())))
         .route(kind::PASSED_PROBES, Arc::new(PassedProbesHandler { vms_dir: config.vms_run_dir() }))

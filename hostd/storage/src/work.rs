@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, fallocate, ioctl_ficlone};
 use statemachine::State;
 use statemachine::state::DiskFormat;
 use statemachine::storage::{
@@ -50,6 +50,18 @@ pub trait Permit {
 pub struct Work<'a> {
     pub volumes: &'a Volumes,
     pub permit: &'a dyn Permit,
+}
+
+/// Returns false, and leaves no file, if the file system cannot share the blocks of `from`.
+fn reflink(from: &Path, to: &Path) -> Result<bool> {
+    let (Ok(source), Ok(target)) = (File::open(from), store::create_file(to)) else { return Ok(false) };
+    match ioctl_ficlone(&target, &source) {
+        Ok(()) => Ok(true),
+        Err(_) => {
+            drop(target);
+            std::fs::remove_file(to).at("delete", to).map(|()| false)
+        }
+    }
 }
 
 impl Work<'_> {
@@ -316,25 +328,18 @@ impl Work<'_> {
         self.zero(&self.volumes.layer(id, &volume)?.path, vmm_control::variables::FILE_BYTES..volume.bytes, true)
     }
 
-    /// Hard-links a single file on the domain's file system instead of copying it. A file that is or may be another
-    /// volume is copied, because two disks must never share an inode.
+    /// Copies an image into a volume, by a reflink where the file system supports that. A hard link would let a write
+    /// through the old path change the disk.
     pub fn adopt(&self, chain: &[Layer], to: VolumeId) -> Result<u64> {
         let (volume, node) = (self.volume(to)?, Node::chain(chain));
         let size = qemu_img::info(&node, &self.watch(0))?.virtual_size;
-        let is_volume = |path: &Path| {
-            let id = path.file_name().and_then(|name| name.to_str()?.parse().ok());
-            id.is_some_and(|id| self.permit.state().volumes.contains(&id))
-        };
-        let is_unshared =
-            |path: &Path| path.symlink_metadata().is_ok_and(|it| it.is_file() && it.nlink() == 1) && !is_volume(path);
-        match (chain, self.volumes.store(volume.domain)?.file(to).filter(|_| !to.is_encrypted())) {
-            ([only], Some(file))
-                if is_unshared(&only.path) && size >= volume.bytes && std::fs::hard_link(&only.path, &file).is_ok() =>
-            {
-                store::sync_parent(&file).map(|()| size)
-            }
-            _ => self.fill(&node, to),
+        let file = self.volumes.store(volume.domain)?.file(to).filter(|_| !to.is_encrypted() && size >= volume.bytes);
+        if let ([only], Some(file)) = (chain, file)
+            && reflink(&only.path, &file)?
+        {
+            return direct::sync(&file).and_then(|()| store::sync_parent(&file)).map(|()| size);
         }
+        self.fill(&node, to)
     }
 
     pub fn copy_layer(&self, from: VolumeId, to: VolumeId) -> Result {

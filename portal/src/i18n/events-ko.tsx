@@ -526,6 +526,16 @@ export const eventsInKorean: Record<string, Sentence> = {
   VmRebootRequested: ({ vm }) => <>{vm} 가상 머신 재부팅 요청</>,
   VmShutdownConfigured: ({ vm }) => <>{vm} 가상 머신의 종료 옵션 설정</>,
   VmShutdownTimedOut: ({ vm }) => <>{vm} 가상 머신 종료 실패: 제한 시간 안에 종료되지 않아 계속 실행 중</>,
+  VmPathsRecorded: ({ vm, host }) => (
+    <>
+      {host} 호스트에서 {vm} 가상 머신의 디스크 파일 식별
+    </>
+  ),
+  VmPathsRebound: ({ vm, host }) => (
+    <>
+      {vm} 가상 머신의 디스크 경로를 {host} 호스트의 파일에 바인딩
+    </>
+  ),
   ExternalEventRecorded: ({ text }) => `${text("origin")}의 외부 이벤트: ${text("message")}`,
   AnnotationsChanged: () => "주석 변경",
   DiskClusterAssigned: ({ cluster }) => `${cluster} 클러스터에 디스크 할당`,

@@ -545,6 +545,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "vlan-used-by-network":
     "{interface} 인터페이스: {network} 네트워크가 {uplink}의 VLAN {vlan} 사용 중입니다. 공유하려면 둘 다 브리지에 연결하십시오",
   "vm-of-other-cluster": "다른 클러스터의 가상 머신",
+  "vm-without-writable-paths": "경로로 지정된 쓰기 가능한 디스크가 없습니다",
   "vm-without-nic": "{vm} 가상 머신에{nic} NIC가 없습니다; `quorate vm show {vm}`",
   "wireguard-key-duplicate": "다른 호스트가 같은 WireGuard 키를 사용합니다",
   // Routers, outbound and further addresses, layer 2 overlays, and moving a NIC.
@@ -665,7 +666,11 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "domain-uninitialized": "생성 또는 가져오기가 끝나지 않았습니다. 삭제한 뒤 다시 시도하십시오; `quorate storage delete {domain}`",
   "domain-unreachable": "{domain} 스토리지 도메인에 접근할 수 없음: {why}",
   "domain-used-by-vm": "{vm} 가상 머신이 사용 중입니다; `quorate vm stop {vm}`",
+  "file-differs-from-source": "{path} 파일이 게스트가 {host} 호스트에서 읽는 파일과 다릅니다. 그 파일을 이 호스트에 복사하십시오",
   "file-domain-not-extendable": "파일 도메인입니다. 파일 시스템을 확장하십시오",
+  "file-not-compared": "{path} 파일을 {host} 호스트의 파일과 비교할 수 없습니다({why}). 해당 호스트를 확인하고 다시 시도하십시오",
+  "file-not-shared":
+    "{path} 파일은 게스트가 {host} 호스트에서 쓰는 파일이 아닙니다. 공유 스토리지를 사용하거나, 가상 머신을 중지하고 해당 호스트에서 편입하십시오. `quorate disk adopt {vm}`",
   "file-open-failed": "{file} 이 호스트에서 열 수 없음: {why}",
   "file-used-by-other-vm": "{vm} 가상 머신도 {path} 파일을 사용합니다. 한쪽에서 분리하십시오",
   "id-in-use": "{id}: {holder}에서 사용 중입니다. 다른 ID를 선택하거나 생략하십시오",
@@ -732,6 +737,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
     "가상 머신 디스크를 둘 활성 로컬 스토리지 도메인이 없습니다. 해당 호스트에서 생성하십시오; `quorate storage create NAME --path DIRECTORY`",
   "overwrite-has-no-image": "기록된 이미지가 없습니다. 이미지를 기록하거나 작업을 취소하십시오",
   "overwrite-not-waiting": "데이터를 기다리는 덮어쓰기 작업이 아니거나 쓰기가 진행 중입니다; `quorate job list`",
+  "path-bound-to-host":
+    "{path} 파일은 가상 머신이 {host} 호스트에서 마지막으로 사용한 파일이 아닙니다. 해당 호스트를 사용하거나 이 파일에 다시 바인딩하십시오. `quorate vm rebind {vm} --host {own}`",
   "path-not-allowed": "{file}: 이 호스트에서 허용된 경로가 아님",
   "pool-exhausted": "모든 가상 머신이 할당되었습니다. 풀을 늘리려면: `quorate pool set {pool} --size N`",
   "pool-vm-in-other-pool": "이미 {pool} 풀에 속해 있으며 하나의 풀에만 속할 수 있습니다",

@@ -242,9 +242,12 @@ const vmDisks = {
   insertedCd: "The inserted CD",
   emptyDrive: "None (empty drive)",
   newDriveHelp: "The VM has no CD-ROM drive yet. A running guest gets it at its next start.",
+  rebind: "Rebind image files",
+  rebindHelp:
+    "The stopped VM uses this host’s files under its disk paths from now on. Nothing is copied, so it no longer sees data that is only in its former files.",
   adopt: "Adopt image files",
   adoptHelp:
-    "Converts the VM’s writable image files to disks on a storage domain, which snapshots and clones require. The files must be on the host that serves this page, and are not deleted.",
+    "Copies the VM’s writable image files to disks on a storage domain, which snapshots and clones require. The files must be on the host that serves this page, and are not deleted.",
   adoptWarning: "If the VM has never run and its UEFI variables file is missing, it gets empty variables and loses its boot entries.",
 };
 

@@ -1,4 +1,4 @@
-// The menu of a VM's disk, and the dialogs for its device options, for CDs, and for adopting image files.
+// The menu of a VM's disk, and the dialogs for its device options, for CDs, and for adopting and rebinding image files.
 
 import { useMemo } from "react";
 import { confirmedAction } from "../admin/admin-table.tsx";
@@ -181,6 +181,24 @@ export function AdoptDialog({ vm, ...props }: DialogBaseProps & { vm?: string })
           <StorageField form={form} none={catalog.actions.clusterChooses} />
           <p className="aside">{catalog.vmDisks.adoptHelp}</p>
           <p className="aside">{catalog.vmDisks.adoptWarning}</p>
+        </>
+      )}
+    </DraftDialog>
+  );
+}
+
+export function RebindDialog({ vm, ...props }: DialogBaseProps & { vm: VmDetails }) {
+  const catalog = useCatalog();
+  const hosts = useSignal(site, (it) => it.hosts);
+  const options = [...hosts.values()].filter(({ cluster }) => cluster === vm.cluster).map(({ name }) => [name, name] as const);
+  const request = (body: { host: string }) =>
+    body.host === "" ? null : { method: "POST" as const, path: `/v1/vms/${vm.id}/rebind`, body };
+  return (
+    <DraftDialog {...props} isLossy initial={{ host: "" }} request={request}>
+      {(form) => (
+        <>
+          <LongSelect form={form} name="host" label={catalog.host} fixed={[["", catalog.vmForm.select]]} of={options} />
+          <p className="aside">{catalog.vmDisks.rebindHelp}</p>
         </>
       )}
     </DraftDialog>

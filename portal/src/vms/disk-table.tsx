@@ -9,7 +9,7 @@ import { useSeesSite } from "../session.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import { AddDiskDialog } from "./add-disk.tsx";
 import { type DiskDevice, type VmDetails } from "./details.ts";
-import { AdoptDialog, ChangeCdDialog, DiskMenu } from "./disk-device.tsx";
+import { AdoptDialog, ChangeCdDialog, DiskMenu, RebindDialog } from "./disk-device.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { Section } from "../components/page.tsx";
 import { DataTable } from "../components/table/data-table.tsx";
@@ -49,7 +49,10 @@ export function VmDisks({ view, may }: { view: VmDetails; may: Availability | un
         </ActionButton>
       )}
       {disks.some(({ path, read_only }) => path.startsWith("/") && !read_only) && (
-        <DialogButton text={catalog.vmDisks.adopt} dialog={(props) => <AdoptDialog {...props} vm={view.id} />} />
+        <>
+          <DialogButton text={catalog.vmDisks.adopt} dialog={(props) => <AdoptDialog {...props} vm={view.id} />} />
+          <DialogButton text={catalog.vmDisks.rebind} dialog={(props) => <RebindDialog {...props} vm={view} />} />
+        </>
       )}
     </span>
   );

@@ -5,7 +5,8 @@ use super::table::command_table;
 use super::{
     Context, Decided, affinity, annotations, audit, auth, chosen_id, cluster, composite, custom_role, data_center,
     devices, directory_sync, fencing, host, instance_type, metadata, migration, network, pinning, power, project,
-    quota, reboot, recover, run_once, session, shutdown, site, spm, storage, suspension, upgrade, users, validate, vm, webhook,
+    quota, reboot, recover, run_once, session, shutdown, site, spm, storage, suspension, upgrade, users, validate, vm,
+    webhook,
 };
 use crate::command::{Command, InventoryCommand, NewObject, PlacementCommand, PreflightFailure, VmSubject};
 use crate::reasons;
@@ -191,6 +192,9 @@ command_table! {
     Considered { placing: PlacementCommand::Migrate { vm, host }, objections }:
         level 4, role OperatorOrLeader, permission VmMigrate, scope vm(*vm)
         => migration::start(&after_preflight(context, objections)?, *vm, *host);
+    VmRebind { vm, host }: level 14, role Admin => super::path_binding::rebind(context, *vm, *host);
+    ReportVmPaths { host, vm, epoch, files }: level 14, role Host(*host)
+        => super::path_binding::record(context, *host, *vm, *epoch, files);
     VmCancelMigration { vm }: level 1, role Operator, permission VmMigrate, scope vm(*vm)
         => migration::cancel(context, *vm);
     ClusterMigrationPolicy { cluster, policy }: level 1, role Admin => migration::policy(context, *cluster, *policy);

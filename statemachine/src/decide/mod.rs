@@ -27,6 +27,7 @@ mod instance_type;
 mod metadata;
 mod migration;
 mod network;
+mod path_binding;
 mod permission;
 mod pinning;
 mod pool_member;

@@ -8,7 +8,9 @@ use super::chosen_id::ChosenId;
 use super::context::{migration_in_progress, running, wrong_state};
 use super::host_device::booking;
 use super::storage::attach;
-use super::{Context, Decided, affinity, devices, migration, network, pinning, run_once, shutdown, suspension, validate};
+use super::{
+    Context, Decided, affinity, devices, migration, network, pinning, run_once, shutdown, suspension, validate,
+};
 use crate::command::{ReportId, VmChange, VmSchedulingChange, VmSubject};
 use crate::event::{
     Event, ReleaseEvidence, VmDefined, VmDeleted, VmDesiredChanged, VmDesiredPause, VmDesiredReset,

@@ -1,7 +1,7 @@
 //! Applies migration events. During a migration, the guest's resources are allocated on both hosts.
 
 use super::vm::running_spec;
-use super::{At, host, network, usage};
+use super::{At, host, network, path_binding, usage};
 use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{AdministrativeState, Evacuee, Migration, MigrationPhase, Permit, State};
@@ -31,6 +31,7 @@ pub(super) fn progressed(state: &mut State, e: &event::MigrationProgressed) {
 pub(super) fn committed(state: &mut State, e: &event::MigrationCommitted, at: At) {
     let epoch = Epoch::from(at.seq);
     host::record_report(state, e.to, e.counter);
+    path_binding::migrated(state, e.vm, e.to);
     state.index_permit(e.vm, Some(e.to));
     state.vms.update(&e.vm, |vm| {
         vm.permit = Some(Permit { epoch, host: e.to, boot: e.boot, release: e.release });

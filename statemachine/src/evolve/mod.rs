@@ -15,6 +15,7 @@ mod inbound;
 mod inventory;
 mod migration;
 mod network;
+mod path_binding;
 mod power_saving;
 mod project;
 mod site;
@@ -100,6 +101,8 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::HostProcessorReported(e) => host::cpu_reported(state, e),
         Event::HostMachineReported(e) => host::machine_reported(state, e),
         Event::HostCapabilitiesReported(e) => state.host_capabilities.insert(e.host, e.capabilities.clone()),
+        Event::VmPathsRecorded(e) => path_binding::recorded(state, e),
+        Event::VmPathsRebound(e) => path_binding::rebound(state, e),
         Event::HostTopologyReported(e) => state.topologies.insert(e.host, e.topology.clone()),
         Event::LeaderChanged(e) => site::leader_changed(state, e),
         Event::WebhookDefined(e) => {

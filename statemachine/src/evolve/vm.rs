@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{At, affinity, devices, host, inventory, suspension, usage};
+use super::{At, affinity, devices, host, inventory, path_binding, suspension, usage};
 use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{
-    Cpu, Desired, EntryOwner, Exit, ExitReason, FailedShutdown, GuestStatus, MigrationPhase, Observed, Permit, RunStrategy, Scope,
-    ShutdownPurpose, State, StopMode, Vm, VmSpec,
+    Cpu, Desired, EntryOwner, Exit, ExitReason, FailedShutdown, GuestStatus, MigrationPhase, Observed, Permit,
+    RunStrategy, Scope, ShutdownPurpose, State, StopMode, Vm, VmSpec,
 };
 
 pub(super) fn defined(state: &mut State, e: &event::VmDefined, at: At) {
@@ -170,6 +170,7 @@ pub(super) fn permit_granted(state: &mut State, e: &event::VmPermitGranted, at: 
     if !is_resume {
         inventory::record_start(state, e.vm, at);
     }
+    path_binding::initialize(state, e.vm);
     state.reopen(e.vm, Some(&spec));
     state.index_permit(e.vm, Some(e.host));
     state.vms.update(&e.vm, |vm| {

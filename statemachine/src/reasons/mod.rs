@@ -38,6 +38,7 @@ mod network_paths;
 mod network_topology;
 mod parse;
 mod passthrough;
+mod path_binding;
 mod placement;
 mod power_saving;
 mod project;
@@ -63,6 +64,7 @@ pub use self::network_paths::*;
 pub use self::network_topology::*;
 pub use self::parse::params;
 pub use self::passthrough::*;
+pub use self::path_binding::*;
 pub use self::placement::*;
 pub use self::power_saving::*;
 pub use self::project::*;
@@ -111,6 +113,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         network_paths::TABLE,
         network_topology::TABLE,
         passthrough::TABLE,
+        path_binding::TABLE,
         placement::TABLE,
         power_saving::TABLE,
         project::TABLE,

@@ -467,4 +467,6 @@ maps! {
     SealingKeyHolder: sealing_key_holders as "sealing_key_holder", HostId => () [cascade Host];
     /// The fingerprint of the key that an administrator has a copy of. Like the key, it outlives its domain. Level 14.
     ConfirmedDomainKey: confirmed_domain_keys as "confirmed_domain_key", DomainId => String [];
+    /// Of the VMs that have started or migrated at level 14; [`State::path_bindings_of`] covers the others.
+    PathBindings: path_bindings as "path_bindings", VmId => super::PathBindings [cascade Vm];
 }

@@ -59,7 +59,8 @@ impl FailedShutdown {
 impl State {
     /// The time after which the shutdown of this guest fails. `default_ms` is the setting of its host.
     pub fn shutdown_timeout_ms(&self, id: VmId, vm: &Vm, default_ms: u64) -> u64 {
-        let is_handing_over = self.replicas.get(&id).is_some_and(|it| matches!(it.role, ReplicaRole::HandingOver { .. }));
+        let is_handing_over =
+            self.replicas.get(&id).is_some_and(|it| matches!(it.role, ReplicaRole::HandingOver { .. }));
         match self.shutdown_options.get(&id).and_then(|options| options.timeout_s) {
             Some(timeout_s) => u64::from(timeout_s) * 1000,
             None if is_handing_over || evacuation::is_evicted(self, id, vm) => {

@@ -222,7 +222,8 @@ impl World {
             let (checkpoint, result) =
                 (state.checkpoint_of(task, self.vm).unwrap().1, stored(self.backups.len() as u64));
             let claim = state.replicas.get(&self.vm).filter(|it| !it.is_following()).map_or(0, |it| it.claim.number);
-            let was_running = checkpoint.consistency != Consistency::Stopped && !state.has_been_down_since(task, self.vm);
+            let was_running =
+                checkpoint.consistency != Consistency::Stopped && !state.has_been_down_since(task, self.vm);
             self.backups.push(Backup {
                 site: state.site_id(),
                 point: RecoveryPoint { backup: result.id.clone(), claim, at_ms: checkpoint.at_ms, was_running },

@@ -604,6 +604,7 @@ fn samples() -> Vec<Event> {
     .chain(world::power_saving::events(host))
     .chain(crate::shutdown_rules::sample_events(vm, host))
     .chain(crate::storage_simulation::encryption::key_copy_events(host))
+    .chain(crate::path_binding_rules::sample_events(vm, host))
     .collect()
 }
 

@@ -44,6 +44,7 @@ mod network_rules;
 mod network_simulation;
 mod object_backup_rules;
 mod passthrough_rules;
+mod path_binding_rules;
 mod permit_change_rules;
 mod physical_network_rules;
 mod pinning_rules;

@@ -283,6 +283,9 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "TemplateDomainLost",
         "TpmResetOrdered",
         "PoolTpmPolicyChanged",
+        // `path_binding_rules`
+        "VmPathsRecorded",
+        "VmPathsRebound",
         // `storage_simulation::encryption`
         "DomainEncryptionChanged",
         "DomainKeyDefined",

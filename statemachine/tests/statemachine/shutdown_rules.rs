@@ -4,7 +4,9 @@ use statemachine::command::{Actor, Command, InventoryCommand, VmChange, VmSchedu
 use statemachine::event::{VmShutdownConfigured, VmShutdownTimedOut};
 use statemachine::fold::Answer;
 use statemachine::rejection::Rejection;
-use statemachine::state::{Eviction, ExitReason, FailedShutdown, GuestStatus, RunStrategy, ShutdownOptions, ShutdownPurpose, StopMode, Vm};
+use statemachine::state::{
+    Eviction, ExitReason, FailedShutdown, GuestStatus, RunStrategy, ShutdownOptions, ShutdownPurpose, StopMode, Vm,
+};
 use statemachine::view::VmStatus;
 use statemachine::{Event, HostId, Seq, VmId};
 

@@ -10,6 +10,7 @@ mod conventions;
 mod data_centers;
 mod device_changes;
 mod disarm;
+mod disk_paths;
 mod drain;
 mod enable_ha;
 mod fencing;

@@ -874,6 +874,7 @@ def storage(g: Guide) -> None:
         g.sh("quorate vm delete web1")
     g.parse_nfs("storage create", "shared")
     g.run("storage show", "Active")
+    g.parse("vm rebind", SECOND_HOST)
     compressed = lzma.compress((g.dir / "boot.raw").read_bytes(), preset=0)
     g.write("debian-13.raw.xz", compressed)
     g.run("disk upload https", swap={"HEX": hashlib.sha512(compressed).hexdigest()})

@@ -126,7 +126,7 @@ fn one_byte(kind: i32, byte: i64) -> libc::flock {
 }
 
 /// File systems that more than one host can write.
-fn is_on_shared_file_system(file: &File) -> bool {
+pub fn is_on_shared_file_system(file: &File) -> bool {
     const NFS: u32 = 0x6969;
     const CIFS: u32 = 0xff53_4d42;
     const SMB2: u32 = 0xfe53_4d42;

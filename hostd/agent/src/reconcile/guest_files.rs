@@ -411,7 +411,7 @@ fn resolve_new(spec: &VmSpec, has_run: bool, path: &Path, allowed: &[PathBuf]) -
 
 /// Canonicalizes a path and checks that it is under an allowed path. The VMM gets the canonical path, so a later change
 /// of a symlink has no effect.
-fn resolve(what: &str, path: &Path, allowed: &[PathBuf], device: bool) -> Result<PathBuf, GuestFilesError> {
+pub(super) fn resolve(what: &str, path: &Path, allowed: &[PathBuf], device: bool) -> Result<PathBuf, GuestFilesError> {
     let target = inside(what, path, allowed)?;
     let missing = |source| GuestFilesError::Missing { what: what.to_owned(), path: path.to_owned(), source };
     let kind = target.metadata().map_err(missing)?.file_type();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use statemachine::ids::{Epoch, VmId};
-use statemachine::state::{Nic, VmSpec};
+use statemachine::state::{Disk, Nic, VmSpec};
 use thiserror::Error;
 use vmm_control::descriptor::send_line;
 use vmm_control::lock::{self, Claim};
@@ -20,6 +20,7 @@ use vmm_control::{Call, DiskConfig, ErrorCode, Fault, Hello, Message, OnError, R
 use super::first_boot;
 use super::guest_files::{self, GuestFilesError};
 use super::launcher::Launcher;
+use super::path_binding::{self, PathCheck, RecordError};
 use super::plan::Device;
 use super::run_dir::RunDir;
 use crate::network::{NetworkError, Networks};
@@ -28,6 +29,10 @@ use crate::network::{NetworkError, Networks};
 pub enum PlugError {
     #[error(transparent)]
     Files(#[from] GuestFilesError),
+    #[error("{0}")]
+    OtherFile(String),
+    #[error(transparent)]
+    Record(#[from] RecordError),
     #[error("NIC {id}: {source}")]
     Nic {
         id: String,
@@ -66,7 +71,11 @@ pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Res
             launcher.stored.wait_for_records([disk]);
             let mut config = launcher.stored.disk_config(disk, &launcher.allowed_paths)?;
             guest_files::disable_unsupported_discard(&mut config);
+            let (cluster, allowed) = (&*launcher.cluster, &launcher.allowed_paths);
+            let spec = VmSpec { disks: vec![Disk::clone(disk)], ..VmSpec::default() };
+            PathCheck::new(cluster, allowed, vm).before_open(&spec).map_err(PlugError::OtherFile)?;
             let files = open(&config)?;
+            path_binding::record(cluster, allowed, (vm, epoch), &spec)?;
             let filled = fill_last_block(&config, &files);
             filled.map_err(|source| PlugError::Disk { id: disk.id.clone(), source })?;
             // The files are already locked, and an older VMM does not know this field.

@@ -24,6 +24,7 @@ use super::first_boot::{self, FirstBootError};
 use super::guest_files::{self, GuestFilesError, GuestIdentity, GuestPaths};
 use super::host_devices;
 use super::marks::{EpochMarks, MarkError};
+use super::path_binding::{self, PathCheck, RecordError};
 use super::resolve::Resolver;
 use super::run_dir::{Lock, RunDir, RunDirError};
 use super::serial_log::SerialLogs;
@@ -75,6 +76,10 @@ pub enum LaunchError {
     },
     #[error("{0}")]
     HostDevice(String),
+    #[error("{0}")]
+    OtherFile(String),
+    #[error(transparent)]
+    Record(#[from] RecordError),
 }
 
 /// One queue of a tap, and the id of its NIC.
@@ -176,6 +181,9 @@ impl Launcher {
         let here = self.stored.resolve(spec, &self.allowed_paths)?;
         let mut config = guest_files::vmm_config(identity, &here.spec, &here.allowed, places)
             .map_err(|error| error.with_configured_paths(&self.allowed_paths))?;
+        let paths = PathCheck::new(&*self.cluster, &self.allowed_paths, identity.vm);
+        let checked = if identity.incoming.is_some() { paths.before_receive(spec) } else { paths.before_open(spec) };
+        checked.map_err(LaunchError::OtherFile)?;
         config.generation = self.stored.generation(identity.vm);
         // KSM would merge pages across host nodes.
         config.mergeable_memory = self.stored.allows_ksm(identity.vm) && spec.numa_nodes == 0;
@@ -201,6 +209,9 @@ impl Launcher {
         if let Some(variables) = config.variables().filter(|_| identity.incoming.is_none()) {
             vmm_control::variables::provide(&variables.path)
                 .map_err(|source| LaunchError::Variables { path: variables.path.clone(), source })?;
+        }
+        if identity.incoming.is_none() {
+            path_binding::record(&*self.cluster, &self.allowed_paths, (identity.vm, identity.epoch), spec)?;
         }
         // Devices and taps come last, so that an invalid definition does not change the host.
         let (permit, hostd_dir) = ((identity.vm, identity.epoch), directory_of(&self.vms_dir));

@@ -9,6 +9,7 @@
 //! - [`adopt`]: discovers the guests of an earlier hostd process.
 //! - [`guest_files`]: VM definition -> VMM configuration, within the allowed paths.
 //! - [`resolve`]: stored disks -> files; it waits in [`lease_grace`] and [`write_ahead`] before a start.
+//! - [`path_binding`]: whether a disk path leads to the file that the guest has used on another host.
 //! - [`suspension`]: the state files of suspended guests.
 //! - [`probes`]: liveness probes, which reset unresponsive guests.
 //! - [`able`]: the preflight checks that this host runs before a placement.
@@ -35,6 +36,7 @@ mod link_reset;
 pub mod load;
 pub mod marks;
 mod passthrough;
+pub mod path_binding;
 pub mod plan;
 pub mod preflight;
 mod preflight_slots;
@@ -163,6 +165,7 @@ pub async fn start(
         cluster: cluster.clone(),
     };
     let (agents, stored) = (launcher.agents.clone(), launcher.stored.clone());
+    let identify_files = path_binding::task(cluster.clone(), launcher.allowed_paths.clone());
     let handle =
         spawn_on(Arc::new(launcher), config.vms_dir, config.stop, cluster.clone(), facts, grant, publish).await?;
     let going_down = handle.going_down.subscribe();
@@ -171,6 +174,7 @@ pub async fn start(
     driver.until(&handle.shutdown).spawn(vmm_log::task(handle.vms_dir.clone()));
     driver.until(&handle.shutdown).spawn(save_serial_logs);
     driver.until(&handle.shutdown).spawn(reset_links);
+    driver.until(&handle.shutdown).spawn(identify_files);
     Ok(AgentHandle { agents, stored, serial_logs: Some(serial_logs), ..handle })
 }
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
@@ -17,9 +17,12 @@ use statemachine::storage::direct_lun_wwid;
 
 use super::AgentConfig;
 use super::guest_files::{self, GuestIdentity, GuestPaths};
+use super::path_binding::PathCheck;
 use super::preflight_slots::{self, StorageSet};
 use super::resolve::{ResolvedSpec, Resolver};
+use crate::cluster::Cluster;
 use crate::lease::clock::Boottime;
+use crate::member::Member;
 use crate::network::tap;
 use crate::preflight::PreflightRequest;
 
@@ -74,6 +77,12 @@ impl Preflight {
             .or_else(|| huge_page_shortage(Path::new("/sys/kernel/mm/hugepages"), &request.spec))
     }
 
+    /// Why this host's files are not those that the guest has used.
+    fn path_failure(&self, cluster: &dyn Cluster, request: &PreflightRequest) -> Option<String> {
+        let paths = PathCheck::new(cluster, &self.allowed_paths, request.vm).for_preflight();
+        if request.incoming { paths.before_receive(&request.spec) } else { paths.before_open(&request.spec) }.err()
+    }
+
     /// The paths under which guest files are allowed.
     pub fn allowed_paths(&self) -> &[PathBuf] {
         &self.allowed_paths
@@ -120,16 +129,18 @@ impl Preflight {
 }
 
 /// Handles preflight requests for this host.
-pub struct PreflightHandler(pub Arc<Preflight>);
+pub struct PreflightHandler(pub Arc<Preflight>, pub Weak<Member>);
 
 impl PeerHandler for PreflightHandler {
     fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
-        let host = self.0.clone();
+        let (host, member) = (self.0.clone(), self.1.upgrade());
         async move {
             let request =
                 codec::decode::<PreflightRequest>(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
             let storage = host.storage_of(&request.spec);
-            let failure = match preflight_slots::run(storage, move || host.objection(&request)).await {
+            let node = member.ok_or_else(|| RequestRejection::new("hostd is stopping"))?.node().clone();
+            let check = move || host.objection(&request).or_else(|| host.path_failure(&node, &request));
+            let failure = match preflight_slots::run(storage, check).await {
                 Ok(failure) => failure,
                 // A rejected request would make the caller skip this host for other VMs too.
                 Err(problem) if problem.is_transient() => Some(problem.sentence()),

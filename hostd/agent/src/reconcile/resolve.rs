@@ -221,8 +221,8 @@ impl Resolver {
         self.resolve_by(Access::Look, spec, allowed)
     }
 
-    /// `disk adopt` and the import of an oVirt domain leave the old path as a hard link to a volume. A guest that wrote
-    /// through it would corrupt the stored disk and its snapshots.
+    /// The import of an oVirt domain, and `disk adopt` up to release 0.4, leave the old path as a hard link to a volume.
+    /// A guest that wrote through it would corrupt the stored disk and its snapshots.
     fn check_not_adopted(&self, path: &str) -> Result<(), GuestFilesError> {
         let Some((volumes, fold)) = &self.site else { return Ok(()) };
         let Some(file) = std::fs::metadata(path).ok().filter(|it| it.is_file() && it.nlink() > 1) else {

@@ -21,6 +21,7 @@ use super::guest::{GuestEvent, GuestTask, MonitoredGuest};
 use super::guest_files::GuestIdentity;
 use super::launcher::{LaunchError, Launcher};
 use super::marks::MarkError;
+use super::path_binding::PathCheck;
 use super::plan::{Device, GuestExit, VmmCommand};
 use super::run_dir::{RunDir, RunDirError};
 use super::{cpu_model, host_inventory, hotplug, probe_handover};
@@ -227,7 +228,10 @@ impl Processes for Launcher {
     fn send(&self, transfer: Transfer) -> BoxFuture<'static, Result<(), String>> {
         let run_dir = RunDir::of(&self.vms_dir, transfer.vm);
         let (cluster, dialer) = (self.cluster.clone(), self.dialer.clone());
+        let (checked, allowed) = (cluster.clone(), self.allowed_paths.clone());
+        let checking = blocking(move || PathCheck::new(&*checked, &allowed, transfer.vm).before_send(transfer.to));
         async move {
+            checking.await.unwrap_or_else(|| Err("hostd is stopping".to_owned()))?;
             probe_handover::send(cluster.as_ref(), &run_dir, &transfer).await;
             source::send(dialer, &run_dir.control_socket(), transfer).await.map_err(|error| error.to_string())
         }
@@ -384,6 +388,11 @@ async fn start(launcher: Launcher, identity: GuestIdentity, spec: Arc<VmSpec>) -
                 RunDirStatus::Nothing | RunDirStatus::NeverRan { .. } => WorkResult::NotStarted { epoch },
                 found => WorkResult::Found { instead_of: Some(epoch), found },
             }
+        }
+        Some(Err(LaunchError::Record(error))) if error.is_transient() => {
+            tracing::warn!(%vm, %epoch, "not starting the guest yet: {error}");
+            tokio::time::sleep(RETRY_DELAY).await;
+            WorkResult::NotStarted { epoch }
         }
         Some(Err(error)) => {
             tracing::error!(%vm, %epoch, "cannot start the guest: {error}");

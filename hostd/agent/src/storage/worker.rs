@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use statemachine::backup::BackupGroupStage;
 use statemachine::command::StorageReport;
-use statemachine::state::Disk;
+use statemachine::state::{Disk, VmSpec};
 use statemachine::storage::{
     Attempt, DiskContent, Job, JobId, JobStep, MIB, Outcome, Progress, Source, Task, VolumeId, extents,
 };
@@ -18,6 +18,7 @@ use storage::{Error, PathContext, Result};
 use super::guest::Guest;
 use super::{Storage, backup, locked, mirror, write_ahead};
 use crate::reconcile::guest_files;
+use crate::reconcile::path_binding::PathCheck;
 use crate::reconcile::suspension::SuspendedGuests;
 use crate::text;
 
@@ -221,12 +222,24 @@ impl Run<'_> {
             Source::Unwritten | Source::Upload(_) | Source::Staged(_) => work.unwritten(volume).map(|_| None),
             Source::Copy(from) => work.copy(*from, volume).map(Some),
             Source::Layer(from) => work.copy_overlay(*from, volume).map(|()| None),
-            Source::Path(disk) if self.is_new_variables(volume, disk) => work.empty(volume).map(|()| None),
-            Source::Path(disk) => self.adopt(work, disk, volume).map(Some),
+            Source::Path(disk) => {
+                self.check_binding(disk)?;
+                match self.is_new_variables(volume, disk) {
+                    true => work.empty(volume).map(|()| None),
+                    false => self.adopt(work, disk, volume).map(Some),
+                }
+            }
             Source::Changes(it) => backup::restore(self.storage, work, volume, &it.to, Some(&it.base)).map(|()| None),
             Source::Memory => self.guest()?.save(&work.unwritten(volume)?.path, self).map(Some),
             Source::Backup(source) => backup::restore(self.storage, work, volume, source, None).map(|()| None),
         }
+    }
+
+    /// An adoption runs on the host that got the request, which may have another file than the VM has written.
+    fn check_binding(&self, disk: &Disk) -> Result {
+        let (Some(vm), Storage { log, config, .. }) = (self.vm, self.storage) else { return Ok(()) };
+        let (spec, _runtime) = (VmSpec { disks: vec![disk.clone()], ..VmSpec::default() }, log.runtime.enter());
+        PathCheck::new(&*log.cluster, &config.allowed_paths, vm).before_open(&spec).map_err(Error::Refused)
     }
 
     /// Whether these are the not yet created UEFI variables of a VM that has never run.

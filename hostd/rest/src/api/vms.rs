@@ -6,7 +6,8 @@ use hostd_api::inventory::VmMetadataPatch;
 use hostd_api::read::ReadQuery;
 use hostd_api::search::SearchQuery;
 use hostd_api::vm::{
-    EmptyBody, PlacementExplanationView, VmCreate, VmMemory, VmMigrate, VmPatch, VmRunOnceBody, VmStart, VmStop, VmView,
+    EmptyBody, PlacementExplanationView, VmCreate, VmMemory, VmMigrate, VmPatch, VmRebind, VmRunOnceBody, VmStart,
+    VmStop, VmView,
 };
 use hostd_api::write::WriteResponse;
 
@@ -93,6 +94,12 @@ routes! {
     POST "/v1/vms/{vm}/cancel-migration" [Operate, VmMigrate]
     cancel_migration(writer, vm: Path, _: Body<EmptyBody>) -> WriteResponse
         => vms::cancel_migration(&writer, &vm).await?;
+
+    /// Binds the writable disk paths of a stopped VM to the files of a host. The VM no longer sees what it has written
+    /// to another host's files.
+    POST "/v1/vms/{vm}/rebind" [Administer]
+    rebind(writer, vm: Path, body: Body<VmRebind>) -> WriteResponse
+        => vms::rebind(&writer, &vm, &body.host).await?;
 
     /// Suspends a running VM to a file on its host, where `start` resumes it.
     POST "/v1/vms/{vm}/suspend" [Operate, VmPower]

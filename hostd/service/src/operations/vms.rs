@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hostd_api::action::VmActions;
 use hostd_api::inventory::{ChosenId, VmMetadataPatch};
+use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
 use hostd_api::spec::VmSpecBody;
@@ -12,7 +13,6 @@ use hostd_api::update::VmUpdate;
 use hostd_api::vm::{PlacementExplanationView, VmCreate, VmMemory, VmPatch, VmRunOnce, VmRunOnceBody, VmStop, VmView};
 use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteResponse;
-use hostd_api::problem::Code;
 use hostd_api::{Problem, find};
 use hostd_node::guest_documents;
 use statemachine::command::{Command, InventoryCommand, NewObject, VmSubject};
@@ -197,6 +197,12 @@ pub async fn reset(writer: &Writer, name: &str) -> Result<WriteResponse, Problem
 pub async fn cancel_migration(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(Command::VmCancelMigration { vm }).await
+}
+
+pub async fn rebind(writer: &Writer, name: &str, host: &str) -> Result<WriteResponse, Problem> {
+    let vm = writer.vm(name).await?;
+    let host = writer.host(host).await?;
+    writer.write(Command::VmRebind { vm, host }).await
 }
 
 pub async fn suspend(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use statemachine::VmId;
 use statemachine::command::{AffinityGroupChange, VmMetadataChange, VmSpecChange};
-use statemachine::state::{Desired, GuestFacts, MigrationProgress, StopMode, Vm, VmSpec};
+use statemachine::state::{Desired, GuestFacts, MigrationProgress, StopMode, Vm, VmSpec, bound_volumes};
 use statemachine::storage::DiskContent;
 
 use super::{Draw, generators};
@@ -68,6 +68,7 @@ generators! { draw;
     "VmSuspend" Tenant 8 => {"vm": draw.guest()?.0};
     "VmMigrate" Tenant 12 => {"vm": draw.guest()?.0, "host": draw.maybe(draw.host())};
     "VmCancelMigration" Tenant 40 => {"vm": draw.key(&draw.state.migrations)?};
+    "VmRebind" Infrastructure 8 => {"vm": draw.vm_where(|_, vm| has_writable_path(vm))?, "host": draw.host()?};
 
     "AffinityGroupCreate" Admin 4 => {"name": draw.name("affinity"), "change": affinity(draw)?};
     "AffinityGroupChange" Admin 3 => {"group": draw.key(&draw.state.affinity_groups)?, "change": affinity(draw)?};
@@ -81,6 +82,7 @@ generators! { draw;
     "ReportVmExited" System 3
         => (guest_report(draw, json!({"reason": draw.pick(["guest_fault", "guest_powered_off"]), "detail": ""}))?);
     "VmUnwell" System 2 => (guest_report(draw, json!({"detail": "the probe timed out"}))?);
+    "ReportVmPaths" System 20 => (paths_report(draw)?);
     "ReportVmGuest" System 2
         => (guest_report(draw, json!({"facts": with_defaults::<GuestFacts>(json!({"hostname": "guest"}))}))?);
     "ReportVmDiskFault" System 2
@@ -107,6 +109,18 @@ fn shutdown_timeout(draw: &Draw<'_>) -> Option<Value> {
 fn guest_report(draw: &Draw<'_>, fields: Value) -> Option<Value> {
     let (vm, permit) = draw.guest()?;
     Some(merged(json!({"report": draw.report(permit.host)?, "vm": vm, "epoch": permit.epoch}), fields))
+}
+
+fn paths_report(draw: &Draw<'_>) -> Option<Value> {
+    let id = draw.vm_where(|_, vm| vm.permit.is_some() && has_writable_path(vm))?;
+    let vm = draw.state.vms.get(&id)?;
+    let (permit, path) = (vm.permit?, bound_volumes(&vm.spec).next()?.place());
+    let file = json!({"location": {"device": {"id": draw.name("wwid"), "is_persistent": true}}, "content": null});
+    Some(json!({"host": permit.host, "vm": id, "epoch": permit.epoch, "files": {path: file}}))
+}
+
+fn has_writable_path(vm: &Vm) -> bool {
+    bound_volumes(&vm.spec).next().is_some()
 }
 
 fn migration_report(draw: &Draw<'_>, fields: Value) -> Option<Value> {

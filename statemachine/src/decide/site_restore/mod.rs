@@ -183,7 +183,7 @@ const _: fn(&State) = |state| {
         floating_ips: _, api_addresses: _, quotas: _, vm_metadata: _, vm_times: _, reboots: _, memory_policies: _,
         explicit_guarantees: _, instance_types: _, topologies: _, pinnings: _, repository_health: _, backup_tasks: _,
         ended_backup_tasks: _, protections: _, backup_volumes: _, drills: _, last_drills: _, site_backups: _,
-        disk_overwrites: _, image_versions: _,
+        disk_overwrites: _, image_versions: _, path_bindings: _,
         shutdown_options: _, failed_shutdowns: _,
         power_saving_settings: _, power_saving_hosts: _,
         lost_template_domains: _, recreated_disks: _, copy_statuses: _, backup_task_options: _,

@@ -24,6 +24,7 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::FailedShutdown", "Event::VmShutdownTimedOut"),
     ("StateEntry::SealingKeyHolder", "Event::HostSealingKeysStored"),
     ("StateEntry::ConfirmedDomainKey", "Event::DomainKeyConfirmed"),
+    ("StateEntry::PathBindings", "Event::VmPathsRecorded"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

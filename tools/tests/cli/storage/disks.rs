@@ -128,14 +128,23 @@ fn an_overlay_is_as_large_as_the_image_below_it_whatever_size_the_log_has() {
 }
 
 #[test]
-fn with_kvm_no_vm_writes_an_adopted_file_through_its_old_path() {
+fn a_write_to_the_old_path_does_not_change_an_adopted_disk() {
     let dir = TestDir::new();
     let host = dir.site("n1");
-    dir.sh("cp writer.raw images/old.raw");
-    let options = "--disk id=root,path=~/images/old.raw --firmware bios --memory 64MiB --no-nics";
-    host.ok(&format!("vm create a {options}"));
+    dir.sh("cp writer.raw images/old.raw; head -c 16M /dev/urandom >next.raw");
+    host.ok("vm create a --disk id=root,path=~/images/old.raw --firmware bios");
     host.ok("disk adopt a");
-    host.ok(&format!("vm create b {options}"));
+    dir.sh("cp next.raw images/old.raw");
+    assert!(host.content("a-root") == std::fs::read(dir.path("writer.raw")).unwrap(), "the disk has changed");
+}
+
+#[test]
+fn with_kvm_no_vm_writes_a_managed_disk_through_a_hard_link() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("disk upload writer.raw --name a");
+    dir.sh(&format!("ln -L {} images/old.raw", host.ok("disk paths a")));
+    host.ok("vm create b --disk id=root,path=~/images/old.raw --firmware bios --memory 64MiB --no-nics");
     host.rejects("vm start b", "hard link to a managed disk");
 }
 

@@ -140,7 +140,7 @@ fn with_kvm_an_adopted_vm_becomes_the_template_of_a_stateless_pool() {
     host.ok(&format!("vm create old --disk id=root,path=~/images/old.raw {GUEST}"));
     host.rejects("snapshot create old", "quorate disk adopt old");
     host.ok("disk adopt old");
-    assert_eq!(dir.sh("stat -c %h images/old.raw; rm images/old.raw"), "2", "nothing was copied");
+    dir.sh("rm images/old.raw");
     host.ok("template create old base");
     host.ok("pool set lab --template base --size 2 --prestarted 1 --stateless");
     until("the pool is full, and one runs", || host.names("vm").len() == 3 && host.ok("vm list").contains(" Up "));

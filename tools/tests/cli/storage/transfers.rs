@@ -49,6 +49,8 @@ fn a_compressed_image_that_was_never_converted_is_backed_up() {
         qemu-img convert -c -f raw -O qcow2 writer.raw images/cloud");
     host.ok("vm create web --disk id=root,path=~/images/cloud,format=qcow2");
     host.ok("disk adopt web");
+    // Only a reflink would have kept the clusters compressed.
+    dir.sh(&format!("cp images/cloud {}", host.ok("disk paths web-root")));
     host.ok("snapshot create web monday");
     let original = fs::read(dir.path("writer.raw")).unwrap();
     assert!(host.content("web-root") == original);

@@ -81,7 +81,10 @@ pub enum GuestReport {
     /// The guest qualifies for this class, which its permit does not have yet.
     ReleaseClass(ReleaseClass),
     /// The guest has not shut down for the desired state of `desired_at`.
-    ShutdownTimeout { desired_at: Seq, timeout_ms: u64 },
+    ShutdownTimeout {
+        desired_at: Seq,
+        timeout_ms: u64,
+    },
 }
 
 /// The kind of a [`GuestReport`]. At most one report per kind is in flight.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use backup_protocol::{
-    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, ENCRYPTED_KEY, GroupLabel, HISTORY_KEY, InputLayer, KIND_KEY, WAS_DOWN_KEY,
-    Label, Manifest, ManifestDisk, OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice,
+    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, ENCRYPTED_KEY, GroupLabel, HISTORY_KEY, InputLayer, KIND_KEY,
+    Label, Manifest, ManifestDisk, OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice, WAS_DOWN_KEY,
 };
 use hostd_api::backup::global_id;
 use hostd_node::guest_documents;

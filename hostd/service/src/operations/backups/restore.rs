@@ -305,7 +305,8 @@ fn check_leader_keeps_old_disks(member: &crate::member::Member) -> Result<(), Pr
     let fold = member.fold();
     let leader = member.raft().leader.and_then(|id| fold.state.hosts.get(&id));
     let Some(leader) = leader.filter(|it| it.facts.feature_level < FALLBACK_SNAPSHOT_LEVEL) else { return Ok(()) };
-    let why = format!("the leader {} runs an earlier release, whose live restore would not keep the old disks", leader.name);
+    let why =
+        format!("the leader {} runs an earlier release, whose live restore would not keep the old disks", leader.name);
     Err(Problem::new(Code::BadRequest, why).action("restore without --live, or upgrade that host"))
 }
 

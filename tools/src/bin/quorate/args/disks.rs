@@ -211,8 +211,10 @@ pub enum DiskCommand {
     /// Detach a disk or eject an ISO image
     #[command(after_help = "Example:\n  quorate disk detach data1 web1")]
     Detach { disk: String, vm: String },
-    /// Convert a stopped VM's writable image files to managed disks: hard-linked if on the domain's file system, else
-    /// copied
+    /// Copy a stopped VM's writable image files to managed disks, which the VM then uses
+    ///
+    /// Run it on a host that has the files. The domain needs space for the copies, unless the files are on its file
+    /// system and that supports reflinks, as XFS does.
     ///
     /// Read-only disks, shareable disks and ISO images are skipped. The command lists the files that are no longer used
     /// and those to keep.

@@ -7,8 +7,8 @@ use hostd_api::spec::DiskBody;
 use statemachine::state::Nic;
 
 use super::{
-    CaptureArgs, ChangeArgs, CreateArgs, DuplicateArgs, NicArgs, ShutdownWait, Wait, parse_disk, parse_duration, parse_memory_mib,
-    parse_nic,
+    CaptureArgs, ChangeArgs, CreateArgs, DuplicateArgs, NicArgs, ShutdownWait, Wait, parse_disk, parse_duration,
+    parse_memory_mib, parse_nic,
 };
 
 #[derive(Debug, Subcommand)]
@@ -124,7 +124,9 @@ Examples:
     /// Shut down a VM with the ACPI power button, or force it off
     ///
     /// If the guest does not shut down in time, by default 60 seconds, the stop fails and the guest keeps running.
-    #[command(after_help = "Examples:\n  quorate vm stop web1 --wait\n  quorate vm stop db1 --wait --timeout 10m\n  quorate vm stop web1 --power-off")]
+    #[command(
+        after_help = "Examples:\n  quorate vm stop web1 --wait\n  quorate vm stop db1 --wait --timeout 10m\n  quorate vm stop web1 --power-off"
+    )]
     Stop {
         #[arg(required = true, value_name = "VM")]
         vms: Vec<String>,
@@ -162,6 +164,18 @@ Examples:
         to: Option<String>,
         #[command(flatten)]
         wait: Wait,
+    },
+    /// Make a stopped VM use a host's own files for the disks that are specified by path
+    ///
+    /// A VM starts only on hosts that reach the files that it last wrote. Run this after you have copied those files to
+    /// another host, or if their host is lost. Nothing is copied or compared: the VM no longer sees data that is only
+    /// in its former files.
+    #[command(after_help = "Example:\n  quorate vm rebind db1 --host n2")]
+    Rebind {
+        vm: String,
+        /// Host whose files have the VM's data
+        #[arg(long)]
+        host: String,
     },
     /// Suspend a running VM to a file on its host; `start` resumes it
     ///

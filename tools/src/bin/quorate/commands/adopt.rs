@@ -119,11 +119,7 @@ fn report(before: &VmSpec, vms: &[VmView]) -> String {
         }
     }
     if !unused.is_empty() {
-        unused.insert_str(
-            0,
-            "\nNo VM uses these paths any more. Delete the files, which may be hard links to the disks and are not a \
-             backup:",
-        );
+        unused.insert_str(0, "\nNo VM uses these paths any more. The disks are copies, so you can delete the files:");
     }
     if !kept.is_empty() {
         kept.insert_str(0, "\nKeep these files, which are still in use:");

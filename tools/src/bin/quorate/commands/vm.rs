@@ -5,7 +5,7 @@ use hostd_api::read::{Item, List};
 use hostd_api::spec::VmSpecBody;
 use hostd_api::update::VmUpdate;
 use hostd_api::vm::{
-    DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRunOnce, VmStart, VmView,
+    DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRebind, VmRunOnce, VmStart, VmView,
 };
 use hostd_api::write::WriteResponse;
 use serde::Serialize;
@@ -62,6 +62,11 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         }
         VmCommand::Migrate { vms, to, wait } => {
             for_each_vm(context, &vms, async |vm| migrate(context, vm, to.clone(), wait).await).await
+        }
+        VmCommand::Rebind { vm, host } => {
+            let summary = format!("VM {vm} uses the files of host {host}");
+            let response = context.client.vm_action(&vm, "rebind", &VmRebind { host }).await?;
+            output::done(context.format, &response, &summary)
         }
         VmCommand::Suspend { vms, wait } => {
             for_each_vm(context, &vms, async |vm| suspend(context, vm, wait).await).await

@@ -24,7 +24,7 @@ pub(super) const TOPICS: [(&str, &str, &str); 14] = [
     ("", "Client", "web login logout context completion manual"),
     ("vm", "Definition", "list show create set delete clone export"),
     ("vm", "Power", "start stop reboot reset pause resume suspend"),
-    ("vm", "Placement", "migrate cancel-migration why"),
+    ("vm", "Placement", "migrate cancel-migration rebind why"),
     ("vm", "Device", "hotplug hotunplug link nic memory"),
     ("vm", "Access", "console serial-log vnc rdp ssh connect capture dump"),
 ];

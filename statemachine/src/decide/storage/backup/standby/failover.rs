@@ -76,7 +76,13 @@ pub(super) fn cancel(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
 }
 
 /// Keeps the VM under a new claim, which ends all requests for the old one.
-pub(super) fn decline(draft: &mut Draft<'_>, vm: VmId, replica: Replica, starts: bool, why: Option<String>) -> RuleResult {
+pub(super) fn decline(
+    draft: &mut Draft<'_>,
+    vm: VmId,
+    replica: Replica,
+    starts: bool,
+    why: Option<String>,
+) -> RuleResult {
     let claim = Claim { number: replica.claim.number.saturating_add(1), site: draft.state.site_id(), handover: None };
     let error = why.map(|why| reasons::handover_failed(&why));
     become_primary(draft, vm, Replica { claim, is_published: false, error, ..replica }, starts)

@@ -1,0 +1,219 @@
+//! Keeps a guest from getting another host's file of the same path (ADR 96).
+//!
+//! A host records its files before a guest writes them. Any other host passes a [`PathCheck`] before it opens them:
+//! in its preflight check, so that the scheduler avoids it, and again when it acts, because a placement can choose a
+//! host that was not queried or that lagged behind the log.
+
+mod identity;
+mod peer;
+mod record;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use statemachine::ids::{HostId, VmId};
+use statemachine::state::{
+    FileIdentity, FileLocation, Liveness, PathBinding, VmSpec, Volume, bound_volumes, is_host_path,
+};
+use statemachine::{Fold, reasons};
+
+use self::identity::FileUse;
+pub use self::peer::FileIdentityHandler;
+use self::peer::{Peer, identify_here, is_on_network_storage};
+pub use self::record::RecordError;
+pub(crate) use self::record::{record, task};
+use crate::cluster::Cluster;
+
+/// 1 MiB, because preflight checks and starts must be quick.
+const QUICK_READ: FileUse = FileUse::Read { samples: 16 };
+/// 64 MiB, which the source of a migration can wait for.
+const THOROUGH_READ: FileUse = FileUse::Read { samples: 1024 };
+/// Shorter than the timeout of the preflight request.
+const PREFLIGHT_QUERY_TIMEOUT: Duration = Duration::from_millis(1500);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
+/// The number of hosts that are queried in place of one that has failed.
+const PROBED_HOSTS_MAX: usize = 3;
+
+fn use_of(volume: &Volume<'_>) -> FileUse {
+    if volume.read_only { QUICK_READ } else { FileUse::Write }
+}
+
+/// Compares this host's files with those that a guest has used. The checks block on storage and on other hosts, and
+/// need the context of the runtime. An error is the complete reason for the user.
+pub(crate) struct PathCheck<'a> {
+    cluster: &'a dyn Cluster,
+    fold: Arc<Fold>,
+    allowed: &'a [PathBuf],
+    vm: VmId,
+    is_preflight: bool,
+}
+
+impl<'a> PathCheck<'a> {
+    pub fn new(cluster: &'a dyn Cluster, allowed: &'a [PathBuf], vm: VmId) -> PathCheck<'a> {
+        PathCheck { cluster, fold: cluster.fold(), allowed, vm, is_preflight: false }
+    }
+
+    pub fn for_preflight(self) -> PathCheck<'a> {
+        PathCheck { is_preflight: true, ..self }
+    }
+
+    /// Before a start, a hot plug or an adoption. The bound host may have replaced its own files.
+    pub fn before_open(&self, spec: &VmSpec) -> Result<(), String> {
+        let (bindings, own) = (self.fold.state.path_bindings_of(self.vm), self.cluster.host());
+        for volume in bound_volumes(spec) {
+            let Some(binding) = bindings.get(&volume.place()).filter(|binding| binding.host != own) else { continue };
+            if !self.has_bound_file(&volume, binding).map_err(|why| self.not_compared(&volume, binding.host, &why))? {
+                let (host, own) = (self.host_name(binding.host), self.host_name(own));
+                return Err(reasons::path_bound_to_host(&volume.path, &host, &self.vm_name(), &own));
+            }
+        }
+        Ok(())
+    }
+
+    /// On the target of a migration. A suspended guest resumes on the host of its files.
+    pub fn before_receive(&self, spec: &VmSpec) -> Result<(), String> {
+        let permit = self.fold.state.vms.get(&self.vm).and_then(|vm| vm.permit);
+        let Some(source) = permit.map(|permit| permit.host).filter(|host| *host != self.cluster.host()) else {
+            return Ok(());
+        };
+        let bindings = self.fold.state.path_bindings_of(self.vm);
+        for volume in bound_volumes(spec).filter(|volume| !volume.read_only) {
+            let recorded = bindings.get(&volume.place()).and_then(|binding| binding.identity.as_ref());
+            self.require_shared(&volume, source, self.has_open_file(&volume, source, recorded))?;
+        }
+        for volume in spec.volumes().filter(|volume| volume.read_only && is_host_path(volume)) {
+            match self.has_equal_content(&volume, source) {
+                Ok(true) => {}
+                Ok(false) => return Err(reasons::file_differs_from_source(&volume.path, &self.host_name(source))),
+                // The migration repeats the comparison with more time.
+                Err(_) if self.is_preflight => {}
+                Err(why) => return Err(self.not_compared(&volume, source, &why)),
+            }
+        }
+        Ok(())
+    }
+
+    /// On the source of a migration, in place of a target that is too old to check its files.
+    pub fn before_send(&self, target: HostId) -> Result<(), String> {
+        let spec = self.fold.state.vms.get(&self.vm).and_then(|vm| vm.granted_spec.as_deref());
+        let Some(spec) = spec.filter(|_| self.is_older_release(target)) else { return Ok(()) };
+        for volume in bound_volumes(spec).filter(|volume| !volume.read_only && Path::new(volume.path).is_file()) {
+            let shared = self.peer(target).and_then(|peer| peer.shares_directory_of(Path::new(volume.path)));
+            let shared = shared.map_err(|why| self.not_compared(&volume, target, &why))?;
+            self.require_shared(&volume, self.cluster.host(), Ok(shared))?;
+        }
+        Ok(())
+    }
+
+    fn require_shared(&self, volume: &Volume<'_>, source: HostId, shared: Result<bool, String>) -> Result<(), String> {
+        match shared.map_err(|why| self.not_compared(volume, source, &why))? {
+            true => Ok(()),
+            false => Err(reasons::file_not_shared(&volume.path, &self.host_name(source), &self.vm_name())),
+        }
+    }
+
+    fn has_bound_file(&self, volume: &Volume<'_>, binding: &PathBinding) -> Result<bool, String> {
+        let here = identify_here(volume.path, use_of(volume), self.allowed)?;
+        let is_here = |there: &FileIdentity| {
+            here.as_ref().is_some_and(|here| match volume.read_only {
+                true => here.location.is_same_file(&there.location) || here.content == there.content,
+                false => here.location.is_same_entry(&there.location),
+            })
+        };
+        let query = || self.peer(binding.host)?.identify(volume.path, use_of(volume));
+        if let Some(recorded) = &binding.identity {
+            // The directory may have been moved to shared storage since.
+            return Ok(is_here(recorded) || query().is_ok_and(|there| there.as_ref().is_some_and(is_here)));
+        }
+        // A host without the file has no data to lose: the path was added after the VM had run there.
+        let compared = match self.is_older_release(binding.host) {
+            true => self.peer(binding.host).and_then(|peer| {
+                let is_file = here.as_ref().is_none_or(|here| matches!(here.location, FileLocation::File { .. }));
+                Ok(is_file && !peer.has_file(Path::new(volume.path))?
+                    || shares_with_older(peer, volume, here.as_ref())?)
+            }),
+            false => query().map(|there| there.as_ref().is_none_or(is_here)),
+        };
+        Ok(compared.unwrap_or_else(|_| here.is_some_and(|here| self.is_shared_storage(volume, &here))))
+    }
+
+    /// What is left to check if the bound host has failed before it has recorded its file.
+    fn is_shared_storage(&self, volume: &Volume<'_>, here: &FileIdentity) -> bool {
+        let (state, path) = (&self.fold.state, Path::new(volume.path));
+        if let FileLocation::Device { is_persistent, .. } = here.location {
+            return is_persistent || volume.read_only;
+        }
+        let others = state.hosts.iter().filter(|(id, host)| **id != self.cluster.host() && !host.is_witness());
+        let mut others = others.filter_map(|(id, _)| self.peer(*id).ok()).take(PROBED_HOSTS_MAX);
+        volume.read_only || is_on_network_storage(path) || others.any(|it| it.shares_directory_of(path) == Ok(true))
+    }
+
+    /// Whether the path leads to the very file that the guest has open on `source`.
+    fn has_open_file(
+        &self,
+        volume: &Volume<'_>,
+        source: HostId,
+        recorded: Option<&FileIdentity>,
+    ) -> Result<bool, String> {
+        let Some(here) = identify_here(volume.path, FileUse::Write, self.allowed)? else { return Ok(false) };
+        let is_here = |there: &FileIdentity| here.location.is_same_file(&there.location);
+        match recorded {
+            Some(recorded) => Ok(is_here(recorded)),
+            None if self.is_older_release(source) => shares_with_older(self.peer(source)?, volume, Some(&here)),
+            None => Ok(self.peer(source)?.identify(volume.path, FileUse::Write)?.as_ref().is_some_and(is_here)),
+        }
+    }
+
+    /// A file that this host lacks is left to the start of the VMM. One that the source has lost cannot be compared.
+    fn has_equal_content(&self, volume: &Volume<'_>, source: HostId) -> Result<bool, String> {
+        let Ok(Some(here)) = identify_here(volume.path, QUICK_READ, self.allowed) else { return Ok(true) };
+        if self.is_older_release(source) {
+            return Ok(true);
+        }
+        let peer = self.peer(source)?;
+        let Some(there) = peer.identify(volume.path, QUICK_READ)? else { return Ok(true) };
+        if here.location.is_same_file(&there.location) {
+            return Ok(true);
+        }
+        if here.content != there.content || self.is_preflight {
+            return Ok(here.content == there.content);
+        }
+        let here = identify_here(volume.path, THOROUGH_READ, self.allowed)?.map(|file| file.content);
+        Ok(here == peer.identify(volume.path, THOROUGH_READ)?.map(|file| file.content))
+    }
+
+    fn peer(&self, host: HostId) -> Result<Peer<'a>, String> {
+        let timeout = if self.is_preflight { PREFLIGHT_QUERY_TIMEOUT } else { QUERY_TIMEOUT };
+        match self.fold.state.hosts.get(&host).is_some_and(|host| host.liveness == Liveness::Alive) {
+            true => Ok(Peer { cluster: self.cluster, host, timeout }),
+            false => Err(reasons::HOST_NOT_RESPONDING.to_owned()),
+        }
+    }
+
+    fn is_older_release(&self, host: HostId) -> bool {
+        self.fold.state.hosts.get(&host).is_some_and(|host| host.facts.feature_level < PathBinding::FEATURE_LEVEL)
+    }
+
+    fn not_compared(&self, volume: &Volume<'_>, host: HostId, why: &str) -> String {
+        reasons::file_not_compared(&volume.path, &self.host_name(host), &why)
+    }
+
+    fn host_name(&self, id: HostId) -> String {
+        self.fold.state.hosts.get(&id).map_or_else(|| id.to_string(), |host| host.name.clone())
+    }
+
+    fn vm_name(&self) -> String {
+        self.fold.state.vms.get(&self.vm).map_or_else(|| self.vm.to_string(), |vm| vm.name.clone())
+    }
+}
+
+/// A host of release 0.4 can only show that it shares a directory. It cannot identify a device, or read a file.
+fn shares_with_older(peer: Peer<'_>, volume: &Volume<'_>, here: Option<&FileIdentity>) -> Result<bool, String> {
+    match here.map(|here| &here.location) {
+        None => Ok(false),
+        Some(_) if volume.read_only => Ok(true),
+        Some(FileLocation::Device { is_persistent, .. }) => Ok(*is_persistent),
+        Some(FileLocation::File { .. }) => peer.shares_directory_of(Path::new(volume.path)),
+    }
+}

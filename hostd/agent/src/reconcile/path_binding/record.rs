@@ -1,0 +1,117 @@
+//! Records in the log which files this host has under a VM's disk paths.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::decider::ProposeError;
+use futures::FutureExt;
+use statemachine::command::{Actor, Command, Request};
+use statemachine::ids::{Epoch, HostId, VmId};
+use statemachine::state::{FileIdentity, PathBinding, VmSpec, bound_volumes};
+use statemachine::{Rejection, State};
+use thiserror::Error;
+use tokio::runtime::Handle;
+
+use super::peer::identify_here;
+use super::{FileUse, use_of};
+use crate::background::{self, Pass, PassResult, Task};
+use crate::cluster::Cluster;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Error)]
+pub enum RecordError {
+    #[error("cannot identify {path}: {why}")]
+    Identify { path: String, why: String },
+    #[error("cannot record which files the guest writes: {0}")]
+    Log(ProposeError),
+}
+
+impl RecordError {
+    /// Whether the start must be planned again, instead of failing.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            RecordError::Identify { .. } => false,
+            RecordError::Log(ProposeError::Rejected(why)) => **why == Rejection::StaleReport,
+            RecordError::Log(_) => true,
+        }
+    }
+}
+
+/// Binds the writable paths of `spec` to this host's files. The guest may open them only afterwards, because the other
+/// hosts need the record if this one fails. Blocks, and needs the context of the runtime.
+pub(crate) fn record(
+    cluster: &dyn Cluster,
+    allowed: &[PathBuf],
+    (vm, epoch): (VmId, Epoch),
+    spec: &VmSpec,
+) -> Result<(), RecordError> {
+    let (fold, host) = (cluster.fold(), cluster.host());
+    if fold.state.feature_level() < PathBinding::FEATURE_LEVEL {
+        return Ok(());
+    }
+    let (bindings, mut files) = (fold.state.path_bindings_of(vm), BTreeMap::new());
+    for volume in bound_volumes(spec) {
+        let path = volume.place();
+        let found = identify_here(&path, use_of(&volume), allowed);
+        let found = found.and_then(|file| file.ok_or_else(|| "it does not exist".to_owned()));
+        let file = found.map_err(|why| RecordError::Identify { path: path.clone(), why })?;
+        if bindings.get(&path) != Some(&PathBinding { host, identity: Some(file.clone()) }) {
+            files.insert(path, file);
+        }
+    }
+    if files.is_empty() {
+        return Ok(());
+    }
+    let command = Command::ReportVmPaths { host, vm, epoch: Some(epoch), files };
+    let request = Request { actor: Actor::Host(host), origin: host, idempotency: None, command };
+    Handle::current().block_on(cluster.propose(request)).map(drop).map_err(RecordError::Log)
+}
+
+/// Identifies the files of paths that are bound to this host without an identity: after an upgrade from release 0.4,
+/// and after `vm rebind`.
+pub(crate) fn task(cluster: Arc<dyn Cluster>, allowed: Vec<PathBuf>) -> Task {
+    let folds = cluster.watch_fold();
+    Task::new("path-bindings", CHECK_INTERVAL, (cluster, allowed), |(cluster, allowed)| {
+        pass(&**cluster, allowed).boxed()
+    })
+    .on_change_of(folds, |fold| fold.state.feature_level())
+}
+
+async fn pass(cluster: &dyn Cluster, allowed: &[PathBuf]) -> PassResult {
+    let host = cluster.host();
+    let due = unidentified(&cluster.fold().state, host);
+    let mut result = Ok(Pass::Done);
+    for (vm, paths) in due {
+        let allowed = allowed.to_vec();
+        // A file that is missing or unreadable is reported by the next start.
+        let identify = move |(path, file_use): (String, FileUse)| {
+            let file = identify_here(&path, file_use, &allowed).ok()??;
+            Some((path, file))
+        };
+        let files = tokio::task::spawn_blocking(move || paths.into_iter().filter_map(identify).collect()).await;
+        let files: BTreeMap<String, FileIdentity> = files.map_err(|error| error.to_string())?;
+        if !files.is_empty() {
+            let command = Command::ReportVmPaths { host, vm, epoch: None, files };
+            result = result.and(background::report(cluster, "the disk files of a VM", command).await);
+        }
+    }
+    result
+}
+
+fn unidentified(state: &State, host: HostId) -> Vec<(VmId, BTreeMap<String, FileUse>)> {
+    if state.feature_level() < PathBinding::FEATURE_LEVEL {
+        return Vec::new();
+    }
+    let mut due = Vec::new();
+    for (id, vm) in state.vms.iter() {
+        let bindings = state.path_bindings_of(*id);
+        let paths = state.specs_of(id, vm).flat_map(bound_volumes).map(|volume| (volume.place(), use_of(&volume)));
+        let paths: BTreeMap<_, _> =
+            paths.filter(|(path, _)| bindings.get(path) == Some(&PathBinding { host, identity: None })).collect();
+        due.extend((!paths.is_empty()).then_some((*id, paths)));
+    }
+    due
+}

@@ -1,0 +1,195 @@
+//! Which file a VM's disk path stands for (ADR 96). Two hosts can have different files under one path, so a writable
+//! path is bound to the host that wrote it, and another host may open it only if it reaches the same file.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{GuestStatus, State, Vm, VmSpec, Volume};
+use crate::ids::{DiskId, HostId, VmId};
+use crate::storage::direct_lun_wwid;
+
+/// By normalized path.
+pub type PathBindings = BTreeMap<String, PathBinding>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PathBinding {
+    /// The host whose file has the guest's data. It may have been removed.
+    pub host: HostId,
+    /// `None` until that host has reported its file.
+    pub identity: Option<FileIdentity>,
+}
+
+impl PathBinding {
+    pub const FEATURE_LEVEL: u32 = 14;
+}
+
+/// What a host finds under a path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FileIdentity {
+    pub location: FileLocation,
+    /// A digest of the size and of samples of the content. Only for files that the guest does not write.
+    pub content: Option<String>,
+}
+
+/// Where a file is stored, in terms that are equal on all hosts that reach it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FileLocation {
+    File {
+        inode: FileInode,
+        /// Absent if the directory has no marker, or if the file is a mount point.
+        entry: Option<MarkedEntry>,
+        /// A digest of the mount source, on a network file system.
+        export: Option<String>,
+    },
+    Device {
+        /// A digest of the WWID, UUID or serial number.
+        id: String,
+        /// False if the device has none of these, so that `id` is valid only on one host and until it reboots.
+        is_persistent: bool,
+    },
+}
+
+/// An inode number, and the birth time if the file system reports it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FileInode {
+    pub number: u64,
+    pub birth_us: Option<u64>,
+}
+
+/// A file name in a directory that has a marker file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MarkedEntry {
+    /// A digest of the marker's nonce and the file name.
+    pub id: String,
+    /// The marker's own inode, which `cp -a` and `rsync` cannot copy with the nonce.
+    pub marker: FileInode,
+}
+
+impl FileInode {
+    /// An NFS client may lack the birth time that its server has.
+    fn matches(&self, other: &FileInode) -> bool {
+        self.number == other.number && self.birth_us.zip(other.birth_us).is_none_or(|(own, other)| own == other)
+    }
+}
+
+impl MarkedEntry {
+    fn matches(&self, other: &MarkedEntry) -> bool {
+        self.id == other.id && self.marker.matches(&other.marker)
+    }
+}
+
+impl FileLocation {
+    /// What a running guest needs, because it has cached the file's content.
+    pub fn is_same_file(&self, other: &FileLocation) -> bool {
+        use FileLocation::{Device, File};
+        match (self, other) {
+            (File { inode, entry, export }, File { inode: other_inode, entry: other_entry, export: other_export }) => {
+                let is_same_file_system = match entry.as_ref().zip(other_entry.as_ref()) {
+                    Some((entry, other)) => entry.matches(other),
+                    // Inode numbers alone repeat between file systems.
+                    None => inode.birth_us.is_some() && other_inode.birth_us.is_some(),
+                };
+                inode.matches(other_inode) && (is_same_file_system || export.is_some() && export == other_export)
+            }
+            (Device { id, .. }, Device { id: other, .. }) => id == other,
+            (File { .. }, Device { .. }) | (Device { .. }, File { .. }) => false,
+        }
+    }
+
+    /// What a start needs: the same file, or one that has replaced it in the same directory.
+    pub fn is_same_entry(&self, other: &FileLocation) -> bool {
+        self.is_same_file(other) || self.entry().zip(other.entry()).is_some_and(|(own, other)| own.matches(other))
+    }
+
+    fn entry(&self) -> Option<&MarkedEntry> {
+        match self {
+            FileLocation::File { entry, .. } => entry.as_ref(),
+            FileLocation::Device { .. } => None,
+        }
+    }
+}
+
+impl FileIdentity {
+    pub(crate) fn digests(&self) -> impl Iterator<Item = &String> {
+        let (id, export) = match &self.location {
+            FileLocation::File { entry, export, .. } => (entry.as_ref().map(|entry| &entry.id), export.as_ref()),
+            FileLocation::Device { id, .. } => (Some(id), None),
+        };
+        [id, export, self.content.as_ref()].into_iter().flatten()
+    }
+}
+
+/// Whether a volume is a file or device of a host, and neither a managed disk nor a direct LUN.
+pub fn is_host_path(volume: &Volume<'_>) -> bool {
+    DiskId::of_path(volume.path).is_none() && direct_lun_wwid(volume.path).is_none()
+}
+
+/// The host paths that hold a guest's data: its writable disks with their backing images, and its UEFI variables.
+pub fn bound_volumes(spec: &VmSpec) -> impl Iterator<Item = Volume<'_>> {
+    let disks = spec.disks.iter().filter(|disk| !disk.read_only).flat_map(|disk| disk.volumes());
+    let variables = spec.uefi_variables.as_deref().filter(|_| spec.machine.has_variables());
+    disks.chain(variables.map(|path| Volume { path, read_only: false, shareable: false })).filter(is_host_path)
+}
+
+impl Vm {
+    /// The host on which the guest is up, or else that of its last exit.
+    fn last_host(&self) -> Option<HostId> {
+        let up = self.observed.filter(|observed| observed.status != GuestStatus::PoweringUp);
+        up.map(|observed| observed.host).or(self.last_exit.as_ref().map(|exit| exit.host))
+    }
+}
+
+impl State {
+    /// The bindings of a VM. If it last started below level 14, all of its paths are bound to its last host.
+    pub fn path_bindings_of(&self, id: VmId) -> PathBindings {
+        if let Some(bindings) = self.path_bindings.get(&id) {
+            return bindings.clone();
+        }
+        let Some((vm, host)) = self.vms.get(&id).and_then(|vm| Some((vm, vm.last_host()?))) else {
+            return PathBindings::new();
+        };
+        let paths = self.specs_of(&id, vm).flat_map(bound_volumes).map(|volume| volume.place());
+        paths.map(|path| (path, PathBinding { host, identity: None })).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(inode: (u64, Option<u64>), marker: Option<(&str, u64, Option<u64>)>, export: Option<&str>) -> FileLocation {
+        let entry = marker
+            .map(|(id, number, birth_us)| MarkedEntry { id: id.to_owned(), marker: FileInode { number, birth_us } });
+        let inode = FileInode { number: inode.0, birth_us: inode.1 };
+        FileLocation::File { inode, entry, export: export.map(str::to_owned) }
+    }
+
+    #[test]
+    fn an_nfs_client_matches_its_server_but_not_a_copy_or_a_clone() {
+        let server = file((12, Some(1)), Some(("nonce", 13, Some(2))), None);
+        for (what, other, is_same_file, is_same_entry) in [
+            ("a client", file((12, None), Some(("nonce", 13, None)), Some("nas")), true, true),
+            ("a bind mount of the file", file((12, Some(1)), None, None), true, true),
+            ("a replaced file", file((14, Some(3)), Some(("nonce", 13, Some(2))), None), false, true),
+            ("a copy of the directory", file((12, Some(3)), Some(("nonce", 13, Some(4))), None), false, false),
+            ("a cloned host", file((12, Some(1)), Some(("other", 13, Some(2))), None), false, false),
+            ("an equal inode number", file((12, None), None, Some("nas")), false, false),
+        ] {
+            assert_eq!(
+                (server.is_same_file(&other), other.is_same_entry(&server)),
+                (is_same_file, is_same_entry),
+                "{what}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_directory_without_a_marker_is_identified_by_its_export() {
+        let client = |export| file((12, None), None, Some(export));
+        assert!(client("nas").is_same_file(&client("nas")));
+        assert!(!client("nas").is_same_file(&client("other")));
+    }
+}

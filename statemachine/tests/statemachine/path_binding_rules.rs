@@ -1,0 +1,134 @@
+//! The bindings of disk paths to the host that wrote them.
+
+use std::collections::BTreeMap;
+
+use statemachine::command::{Actor, Command, PlacementCommand, PreflightFailure};
+use statemachine::event::{VmPathsRebound, VmPathsRecorded};
+use statemachine::ids::{Epoch, HostId, VmId};
+use statemachine::rejection::Rejection;
+use statemachine::simulation::{PredictedOutcome, Rehearsal};
+use statemachine::state::{ExitReason, FileIdentity, FileLocation, GuestStatus, RunStrategy};
+use statemachine::{Event, invariants};
+
+use crate::cluster::Cluster;
+
+const PATH: &str = "/srv/db.raw";
+
+fn files() -> BTreeMap<String, FileIdentity> {
+    let location = FileLocation::Device { id: "1f".to_owned(), is_persistent: true };
+    BTreeMap::from([(PATH.to_owned(), FileIdentity { location, content: None })])
+}
+
+pub fn sample_events(vm: VmId, host: HostId) -> [Event; 2] {
+    [VmPathsRecorded { vm, host, files: files() }.into(), VmPathsRebound { vm, host }.into()]
+}
+
+/// Three hosts, and the VM `db`, which has never run.
+fn site() -> (Cluster, VmId, [HostId; 3]) {
+    let mut cluster = Cluster::of(3);
+    cluster.root(Cluster::define_on_disk("db", PATH, false)).unwrap();
+    let (vm, hosts) = (cluster.vm("db"), [0, 1, 2].map(|index| cluster.host(index)));
+    (cluster, vm, hosts)
+}
+
+fn start_on(cluster: &mut Cluster, host: HostId) -> Epoch {
+    cluster.root(Command::VmStart { vm: cluster.vm("db"), host: Some(host) }).unwrap();
+    cluster.permit("db").epoch
+}
+
+fn report_up(cluster: &mut Cluster) {
+    let (vm, permit) = (cluster.vm("db"), cluster.permit("db"));
+    let (report, epoch, status) = (cluster.report(permit.host), permit.epoch, GuestStatus::Up);
+    cluster
+        .submit(Actor::Host(permit.host), permit.host, Command::ReportVmStatus { report, vm, epoch, status })
+        .unwrap();
+}
+
+fn record(cluster: &mut Cluster, host: HostId, epoch: Option<Epoch>) -> Result<(), Rejection> {
+    let command = Command::ReportVmPaths { host, vm: cluster.vm("db"), epoch, files: files() };
+    cluster.submit(Actor::Host(host), host, command).map(drop)
+}
+
+/// The bound host, and whether it has identified its file.
+fn binding(cluster: &Cluster) -> Option<(HostId, bool)> {
+    assert_eq!(invariants::check(&cluster.fold.state), []);
+    cluster.fold.state.path_bindings_of(cluster.vm("db")).get(PATH).map(|it| (it.host, it.identity.is_some()))
+}
+
+fn set_level(cluster: &mut Cluster, level: u32) {
+    cluster.fold.state.site.as_mut().unwrap().feature_level = level;
+}
+
+#[test]
+fn only_the_holder_of_the_permit_binds_a_path_and_a_failed_start_binds_nothing() {
+    let (mut cluster, vm, [first, second, _]) = site();
+    let failed = start_on(&mut cluster, first);
+    cluster.exit("db", ExitReason::StartFailed);
+    assert_eq!(binding(&cluster), None);
+    let epoch = start_on(&mut cluster, second);
+    for (host, epoch) in [(first, Some(failed)), (first, Some(epoch)), (second, Some(failed)), (first, None)] {
+        assert_eq!(record(&mut cluster, host, epoch), Err(Rejection::StaleReport));
+    }
+    record(&mut cluster, second, Some(epoch)).unwrap();
+    cluster.exit("db", ExitReason::GuestPoweredOff);
+    assert_eq!(binding(&cluster), Some((second, true)));
+    cluster.root(Command::VmDelete { vm }).unwrap();
+    assert!(cluster.fold.state.path_bindings.is_empty());
+}
+
+#[test]
+fn a_vm_that_ran_below_level_14_stays_bound_after_a_failed_start_elsewhere() {
+    let (mut cluster, _, [first, second, _]) = site();
+    set_level(&mut cluster, 13);
+    start_on(&mut cluster, first);
+    report_up(&mut cluster);
+    assert_eq!(binding(&cluster), Some((first, false)));
+    cluster.exit("db", ExitReason::GuestPoweredOff);
+    assert!(cluster.fold.state.path_bindings.is_empty(), "release 0.4 must get the same digest");
+    set_level(&mut cluster, 14);
+    start_on(&mut cluster, second);
+    cluster.exit("db", ExitReason::StartFailed);
+    assert_eq!(binding(&cluster), Some((first, false)));
+    record(&mut cluster, first, None).unwrap();
+    assert_eq!(binding(&cluster), Some((first, true)));
+}
+
+#[test]
+fn a_migration_and_a_rebind_move_the_binding() {
+    let (mut cluster, vm, [first, second, third]) = site();
+    let epoch = start_on(&mut cluster, first);
+    record(&mut cluster, first, Some(epoch)).unwrap();
+    report_up(&mut cluster);
+    let migration = cluster.root(Command::VmMigrate { vm, host: Some(second) }).unwrap().seq.into();
+    assert_eq!(binding(&cluster), Some((first, true)));
+    let report = cluster.report(second);
+    cluster.submit(Actor::Host(second), second, Command::ReportMigrationLoaded { report, vm, migration }).unwrap();
+    assert_eq!(binding(&cluster), Some((second, true)));
+
+    assert!(cluster.root(Command::VmRebind { vm, host: third }).is_err(), "the guest is running");
+    cluster.exit("db", ExitReason::GuestPoweredOff);
+    cluster.root(Command::VmRebind { vm, host: third }).unwrap();
+    assert_eq!(binding(&cluster), Some((third, false)));
+    assert_eq!(record(&mut cluster, second, None), Err(Rejection::StaleReport));
+
+    cluster.root(Cluster::define("diskless", 1, 64, RunStrategy::Manual)).unwrap();
+    let rejection = cluster.root(Command::VmRebind { vm: cluster.vm("diskless"), host: third }).unwrap_err();
+    assert!(rejection.to_string().contains("no writable disk"), "{rejection}");
+}
+
+#[test]
+fn a_simulation_reports_the_outcome_of_a_placement_with_preflight_failures() {
+    let (mut cluster, vm, [first, second, third]) = site();
+    start_on(&mut cluster, first);
+    report_up(&mut cluster);
+    let outcome = |failing: &[HostId]| {
+        let mut rehearsal = Rehearsal::maintenance(&cluster.fold, cluster.clock_ms, first).unwrap();
+        let placing = PlacementCommand::of(&rehearsal.upcoming().unwrap()).unwrap();
+        let objections = failing.iter().map(|host| PreflightFailure { host: *host, why: "another file".to_owned() });
+        rehearsal.give(Command::Considered { placing, objections: objections.collect() });
+        rehearsal.fates().remove(&vm).unwrap()
+    };
+    assert_eq!(outcome(&[second]), PredictedOutcome::Moves(third));
+    let stuck = outcome(&[second, third]);
+    assert!(matches!(&stuck, PredictedOutcome::Waits(why) if why.contains("another file")), "{stuck:?}");
+}

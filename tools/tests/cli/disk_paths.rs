@@ -1,0 +1,98 @@
+//! Disks that are specified by path, on hosts that have the same file or their own under that path.
+
+use std::fs;
+
+use crate::site::{Host, TestDir, until};
+
+const GUEST: &str = "--firmware bios --memory 64MiB --no-nics";
+
+/// Hosts n1, n2, ... that see these directories as `images`. Each directory has a copy of the guest, `w.raw`.
+fn hosts<const N: usize>(dir: &TestDir, images: [&str; N]) -> [Host; N] {
+    let mut number = 0;
+    let hosts = images.map(|images| {
+        number += 1;
+        dir.sh(&format!(
+            "mkdir -p {images} n{number}; cp writer.raw {images}/w.raw; ln -s ../{images} n{number}/own-images"
+        ));
+        dir.sh(&format!("touch n{number}/no-cgroups"));
+        dir.host(&format!("n{number}"))
+    });
+    hosts[0].init(&[]);
+    hosts[1..].iter().for_each(|host| drop(host.ok(&format!("join --wait {}", hosts[0].ok("token create")))));
+    hosts
+}
+
+/// The guest counts its boots in sector 1.
+fn boots(dir: &TestDir, images: &str) -> u8 {
+    fs::read(dir.path(images).join("w.raw")).unwrap()[512]
+}
+
+fn host_of(host: &Host) -> String {
+    host.json("vm show w")["item"]["host_name"].as_str().unwrap_or_default().to_owned()
+}
+
+#[test]
+fn with_kvm_a_guest_migrates_only_to_a_host_that_has_its_file() {
+    let dir = TestDir::new();
+    let [n1, n2, _n3] = hosts(&dir, ["shared", "own", "shared"]);
+    n1.ok(&format!("vm create w --disk id=root,path=~/images/w.raw {GUEST}"));
+    n1.ok("vm start w --host n1 --wait");
+    until("the guest has booted", || boots(&dir, "shared") == 1);
+    // Copies the marker too.
+    dir.sh("cp -a shared/. own");
+    n2.catch_up();
+    n1.rejects("vm migrate w --to n2 --wait", "w.raw is not the file that the guest writes on host n1");
+    assert_eq!(n1.json("simulate maintenance n1")["vms"][0]["to"], "n3");
+    n1.ok("vm migrate w --wait");
+    assert_eq!(host_of(&n1), "n3");
+
+    dir.sh("cp writer.raw shared/new; mv shared/new shared/w.raw");
+    n1.rejects("vm migrate w --to n1 --wait", "is not the file that the guest writes on host n3");
+    assert!(n1.ok("simulate maintenance n3").contains("is not the file"));
+}
+
+#[test]
+fn with_kvm_a_vm_starts_only_on_the_file_that_it_wrote_until_it_is_rebound() {
+    let dir = TestDir::new();
+    let [n1, n2, mut n3] = hosts(&dir, ["shared", "own", "shared"]);
+    n1.ok(&format!("vm create w --disk id=root,path=~/images/w.raw {GUEST}"));
+    let run = |options: &str, images: &str| {
+        let before = boots(&dir, images);
+        n1.ok(&format!("vm start w --wait{options}"));
+        until("the guest has booted from that file", || boots(&dir, images) == before + 1);
+        n1.ok("vm stop w --power-off --wait");
+        n2.catch_up();
+    };
+    run(" --host n3", "shared");
+    n1.rejects("vm start w --host n2 --wait", "quorate vm rebind w --host n2");
+    n2.rejects("disk adopt w", "is not the file that the VM last used on host n3");
+    // The record suffices when the writer is gone.
+    n3.kill();
+    run(" --host n1", "shared");
+    run("", "shared");
+    assert_eq!(boots(&dir, "own"), 0);
+
+    n1.ok("vm rebind w --host n2");
+    run("", "own");
+    n1.rejects("vm start w --host n1 --wait", "last used on host n2");
+}
+
+#[test]
+fn with_kvm_a_migration_compares_hot_plugged_and_read_only_files() {
+    let dir = TestDir::new();
+    let [n1, _n2] = hosts(&dir, ["one", "two"]);
+    // The byte is in a block that only the target's final comparison reads.
+    dir.sh("for it in one two; do truncate -s 1M $it/data; done
+        printf x | dd of=two/w.raw bs=64K seek=1 conv=notrunc");
+    dir.sh("printf '\\353\\376' | tee one/halt two/halt; for it in one two; do
+        printf '\\125\\252' | dd of=$it/halt bs=1 seek=510 conv=notrunc; done");
+    n1.ok(&format!("vm create w --disk id=root,path=~/images/halt,ro --disk id=more,path=~/images/w.raw,ro {GUEST}"));
+    n1.ok("vm start w --host n1 --wait");
+    n1.rejects("vm migrate w --wait", "w.raw differs from the file that the guest reads on host n1");
+    dir.sh("cp one/w.raw two");
+    n1.ok("vm migrate w --wait");
+    n1.ok("vm plug w --disk id=data,path=~/images/data --wait");
+    n1.rejects("vm migrate w --wait", "data is not the file that the guest writes on host n2");
+    n1.ok("vm stop w --power-off --wait");
+    n1.rejects("vm start w --host n1 --wait", "data is not the file that the VM last used on host n2");
+}
