@@ -1,7 +1,6 @@
 //! `dwhd`: see [`dwh`].
 
 mod election;
-mod settings;
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
@@ -157,7 +156,7 @@ fn parse_args() -> Args {
     args.has_explicit_database = matches.value_source("database") != Some(ValueSource::DefaultValue);
     if only_reads
         && !args.has_explicit_database
-        && let Some(database) = settings::service_database()
+        && let Some(database) = common::warehouse::service_database()
     {
         args.database = database;
     }

@@ -48,7 +48,8 @@ export const networksInEnglish = {
   off: "Off",
   automatic: "Automatic",
   allow: "Allowed destinations",
-  allowHelp: "By default, guests cannot reach hosts, storage servers or fence devices. List exceptions as CIDRs, separated by commas.",
+  allowHelp:
+    "By default, guests cannot reach hosts, storage and backup servers, fence devices, or internal services that hosts use. List exceptions as CIDRs, separated by commas.",
   usage: "Address usage",
   addressesUsed: (used: string, all: string) => `${used} of ${all} addresses`,
   addresses: "Addresses",

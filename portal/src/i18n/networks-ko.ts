@@ -51,7 +51,7 @@ export const networksInKorean: typeof networksInEnglish = {
   automatic: "자동",
   allow: "허용 대상",
   allowHelp:
-    "기본적으로 게스트는 호스트, 스토리지 서버, 펜스 장치에 접근할 수 없습니다. 예외로 허용할 CIDR을 쉼표로 구분하여 입력하십시오.",
+    "기본적으로 게스트는 호스트, 스토리지 및 백업 서버, 펜스 장치, 호스트가 사용하는 내부 서비스에 접근할 수 없습니다. 예외로 허용할 CIDR을 쉼표로 구분하여 입력하십시오.",
   usage: "주소 사용량",
   addressesUsed: (used, all) => `주소 ${all}개 중 ${used}개`,
   addresses: "주소",

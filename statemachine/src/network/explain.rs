@@ -1,14 +1,14 @@
-//! Whether a new connection between two endpoints would pass, and why. It knows what the log knows: neither the
-//! firewalls of guests nor the routers of a LAN.
+//! Whether a new connection between two endpoints would pass, and why. It knows the log and the deny list of a host,
+//! but neither the firewalls of guests nor the routers of a LAN.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{FilterRule, ForwardTarget, HostPort, Infrastructure, IpProtocol, Network, PathResult, TrafficDirection};
-use crate::ids::VmId;
+use super::{DenyList, FilterRule, ForwardTarget, HostPort, IpProtocol, Network, PathResult, TrafficDirection};
+use crate::ids::{HostId, VmId};
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Liveness, Nic, State, Vm};
@@ -93,12 +93,30 @@ fn invalid(field: &str, why: String) -> Rejection {
 }
 
 impl State {
-    /// `port` is the destination port of TCP or UDP. ICMP stands for an echo request.
+    /// [`State::explain_with`] for hosts that deny no more than the log determines.
     pub fn explain(
+        &self,
+        ends: (&Endpoint, &Endpoint),
+        protocol: IpProtocol,
+        port: Option<u16>,
+    ) -> Result<TrafficExplanation, Rejection> {
+        self.explain_with(ends, protocol, port, Some(&DenyList::from_log(self)))
+    }
+
+    /// The host whose deny list applies to the source: that of a running guest with a NIC on an overlay.
+    pub fn filtering_host(&self, (from, to): (&Endpoint, &Endpoint)) -> Option<HostId> {
+        let vm = self.with_owner(from, to).ok()?.vm.filter(|vm| self.vm_addresses.contains(vm))?;
+        Some(self.vms.get(&vm)?.permit?.host)
+    }
+
+    /// `port` is the destination port of TCP or UDP. ICMP stands for an echo request. `deny_list` is that of
+    /// [`State::filtering_host`]; without it, the outbound traffic of a running guest is at best unknown.
+    pub fn explain_with(
         &self,
         (from, to): (&Endpoint, &Endpoint),
         protocol: IpProtocol,
         port: Option<u16>,
+        deny_list: Option<&DenyList>,
     ) -> Result<TrafficExplanation, Rejection> {
         if protocol == IpProtocol::Any || protocol.has_ports() != port.is_some_and(|port| port != 0) {
             let why = reasons::TRAFFIC_PORT_INVALID;
@@ -122,7 +140,7 @@ impl State {
         let mut steps: Vec<TrafficStep> = source.guest.iter().map(|_| nic_step(&source)).collect();
         steps.extend(address_filter_step(&source));
         steps.extend(self.filter_step(&source, TrafficDirection::Out, &target, &connection));
-        let (path, seen_as) = self.path_step(&source, &target, &connection);
+        let (path, seen_as) = self.path_step(&source, &target, &connection, deny_list);
         steps.push(path);
         steps.extend(target.guest.map(|_| nic_step(&target)));
         steps.extend(address_filter_step(&target));
@@ -321,7 +339,13 @@ impl State {
     }
 
     /// The way between the two NICs, and the source address that the target sees.
-    fn path_step(&self, source: &End<'_>, target: &End<'_>, connection: &Connection) -> (TrafficStep, Option<IpAddr>) {
+    fn path_step(
+        &self,
+        source: &End<'_>,
+        target: &End<'_>,
+        connection: &Connection,
+        deny_list: Option<&DenyList>,
+    ) -> (TrafficStep, Option<IpAddr>) {
         let direct = |verdict, text: String| (step(verdict, text), source.ip);
         let overlays = (self.overlay_of(source), self.overlay_of(target));
         if let Some((name, network)) = overlays.0.or(overlays.1).filter(|_| connection.is_ipv6) {
@@ -336,11 +360,6 @@ impl State {
             let mut failed = self.failed_paths().filter(|(on, network, _)| Some(*on) == host && *network == name);
             if let Some((.., failure)) = failed.find(|(.., it)| it.target == PathResult::IPV6_TARGET) {
                 return direct(Verdict::Blocked, failure.detail.clone());
-            }
-            if let Some(IpAddr::V6(ip)) = target.ip.filter(|_| !source.is_beside(target))
-                && (ip.segments()[0] >> 13 != 1 || Infrastructure::ipv6_subnets(self).iter().any(|it| it.contains(&ip)))
-            {
-                return direct(Verdict::Blocked, reasons::traffic_ipv6_not_public(&ip));
             }
         }
         let dhcp_ports = if connection.is_ipv6 { [546, 547] } else { [67, 68] };
@@ -390,7 +409,7 @@ impl State {
                 let host = source.guest.and_then(|(vm, _)| Some(vm.permit?.host)).filter(|_| !connection.is_ipv6);
                 let own =
                     source.floating.or_else(|| self.outbound_address(network, host?)).filter(|_| !connection.is_ipv6);
-                let (verdict, text) = self.outbound(name, network, (own, to), connection);
+                let (verdict, text) = self.outbound((name, network), source, (own, to), connection, deny_list);
                 let of_host = || Some(self.overlay_address(host?, true)?.ip());
                 (step(verdict, text), own.map(IpAddr::from).or_else(of_host))
             }
@@ -400,10 +419,11 @@ impl State {
 
     fn outbound(
         &self,
-        name: &str,
-        network: &Network,
-        (source, to): (Option<Ipv4Addr>, Option<IpAddr>),
+        (name, network): (&str, &Network),
+        source: &End<'_>,
+        (seen_as, to): (Option<Ipv4Addr>, Option<IpAddr>),
         connection: &Connection,
+        deny_list: Option<&DenyList>,
     ) -> (Verdict, String) {
         let ip: Option<Ipv4Addr> = to.and_then(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None });
         if ip == Some(network.gateway()) {
@@ -413,22 +433,55 @@ impl State {
             let verdict = if is_served { Verdict::Allowed } else { Verdict::Blocked };
             return (verdict, reasons::traffic_gateway_port_closed(&name));
         }
-        let is_allowed = |ip| network.allow.iter().any(|range| range.contains(&ip));
-        let is_other_overlay = |ip| self.networks.values().any(|other| other.subnet.contains(&ip));
-        match ip {
-            Some(ip) if is_other_overlay(ip) => (Verdict::Blocked, reasons::traffic_address_unused(&name, &ip)),
-            _ if !network.nat => (Verdict::Blocked, reasons::traffic_no_nat(&name)),
-            Some(ip) if !is_allowed(ip) && (ip.is_link_local() || Infrastructure::of(self).addresses.contains(&ip)) => {
-                let why = reasons::traffic_address_protected(&ip, &name);
-                (Verdict::Blocked, why)
-            }
-            _ => {
-                let source = source.map_or_else(|| reasons::ADDRESS_OF_HOST.to_owned(), |ip| ip.to_string());
-                let why = reasons::traffic_through_nat(&name, &source);
-                (Verdict::Allowed, why)
-            }
+        if let Some(ip) = ip.filter(|ip| self.networks.values().any(|other| other.subnet.contains(ip))) {
+            return (Verdict::Blocked, reasons::traffic_address_unused(&name, &ip));
+        }
+        if !network.nat {
+            return (Verdict::Blocked, reasons::traffic_no_nat(&name));
+        }
+        let known = deny_list.cloned().unwrap_or_else(|| DenyList::from_log(self));
+        if let Some(why) = to.and_then(|to| self.denial((name, network), source, to, connection, &known)) {
+            return (Verdict::Blocked, why);
+        }
+        let host = source.guest.and_then(|(vm, _)| self.hosts.get(&vm.permit?.host));
+        if let Some(host) = host.filter(|_| deny_list.is_none()) {
+            return (Verdict::Unknown, reasons::traffic_deny_list_unknown(&host.name));
+        }
+        let seen_as = seen_as.map_or_else(|| reasons::ADDRESS_OF_HOST.to_owned(), |ip| ip.to_string());
+        (Verdict::Allowed, reasons::traffic_through_nat(&name, &seen_as))
+    }
+
+    /// Why the `outbound` chain of a network or a floating address rejects the connection, in the order of its rules.
+    fn denial(
+        &self,
+        (name, network): (&str, &Network),
+        source: &End<'_>,
+        to: IpAddr,
+        connection: &Connection,
+        deny_list: &DenyList,
+    ) -> Option<String> {
+        let port = connection.port;
+        let is_address_denied = deny_list.denies_address(to);
+        let is_port_denied = connection.protocol.has_ports() && deny_list.ports.contains(&SocketAddr::new(to, port));
+        let is_tunnel = || {
+            let mut tunnels = self.host_overlays.iter().filter_map(|(host, _)| self.overlay_address(*host, false));
+            connection.protocol == IpProtocol::Udp && source.floating.is_none() && tunnels.any(|it| it.port() == port)
+        };
+        match to {
+            IpAddr::V6(ip) if is_address_denied || !is_native_global(ip) => Some(reasons::traffic_ipv6_not_public(&ip)),
+            IpAddr::V6(ip) => is_port_denied.then(|| reasons::traffic_ipv6_port_protected(&port, &ip)),
+            IpAddr::V4(ip) if is_address_denied && is_tunnel() => Some(reasons::traffic_tunnel_port(&port, &ip)),
+            IpAddr::V4(ip) if network.allow.iter().any(|range| range.contains(&ip)) => None,
+            IpAddr::V4(ip) if is_address_denied => Some(reasons::traffic_address_protected(&ip, &name)),
+            IpAddr::V4(ip) => is_port_denied.then(|| reasons::traffic_port_protected(&port, &ip, &name)),
         }
     }
+}
+
+/// Whether the address is global, and neither Teredo nor 6to4, which embed an IPv4 address.
+fn is_native_global(ip: Ipv6Addr) -> bool {
+    let [first, second, ..] = ip.segments();
+    first >> 13 == 1 && (first, second) != (0x2001, 0) && first != 0x2002
 }
 
 /// The filter applies to both ends, because the target responds.

@@ -1,22 +1,32 @@
-//! The hosts, storage servers and fence devices of the site. Outbound traffic of a guest has its host's address, which
-//! these trust.
+//! The hosts of the site and the servers that they use. Outbound traffic of a guest has its host's address, which these
+//! trust.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv6Net;
 
+use super::server_address::{ServerAddress, ServerHost};
+use super::servers::{Server, server_maps};
+use crate::digest::Digest;
 use crate::state::State;
-use crate::storage::DomainPlace;
-
-/// The fence agent options that locate a device.
-const DEVICE_OPTIONS: [&str; 3] = ["ip", "ipaddr", "host"];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Infrastructure {
     pub addresses: BTreeSet<Ipv4Addr>,
-    /// Servers and devices that are configured by DNS name, which each host resolves.
+    /// Storage servers and fence devices that are configured by DNS name, which each host resolves.
     pub names: BTreeSet<String>,
+    /// Of the servers and devices that are configured by IPv6 address.
+    pub(super) ipv6_subnets: BTreeSet<Ipv6Net>,
+    pub(super) services: BTreeSet<Service>,
+}
+
+/// A server that guests may share with the hosts. [`super::DenyList`] decides that by its addresses.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Service {
+    pub(super) host: ServerHost,
+    pub(super) port: u16,
+    pub(super) denies_all_ports: bool,
 }
 
 impl Infrastructure {
@@ -34,27 +44,33 @@ impl Infrastructure {
         found
     }
 
-    /// Only the storage servers and the fence devices.
+    /// Without the hosts.
     pub fn servers(state: &State) -> Infrastructure {
         let mut found = Infrastructure::default();
-        configured_servers(state).into_iter().for_each(|server| found.add(server));
+        for server in server_maps(state).into_iter().flat_map(|map| map.servers()) {
+            match server {
+                Server::Dedicated(server) => found.add(server),
+                Server::ObjectStore(url) => found.add_object_store(url),
+                Server::Service(url) => found.add_service(url),
+            }
+        }
         found
     }
 
-    /// The /64 around each known IPv6 address of a host, a server or a fence device, because a machine takes further
-    /// addresses from it by itself.
-    pub fn ipv6_subnets(state: &State) -> BTreeSet<Ipv6Net> {
-        let nics = state.machines.values().flat_map(|machine| &machine.nics);
-        let of_nics = nics.flat_map(|nic| &nic.addresses).map(|address| address.addr().to_string());
-        let of_hosts = state.hosts.values().map(|host| host.address.as_str()).chain(configured_servers(state));
-        of_nics.filter_map(|it| Self::ipv6_subnet_of(&it)).chain(of_hosts.filter_map(Self::ipv6_subnet_of)).collect()
+    /// Differs between two states whose [`Infrastructure::servers`] differ, and takes constant time.
+    pub fn servers_digest(state: &State) -> Digest {
+        let mut total = Digest::default();
+        server_maps(state).into_iter().for_each(|map| total.add(map.digest()));
+        total
     }
 
-    /// The /64 around an IPv6 address, which may have a port or be a URL.
-    pub fn ipv6_subnet_of(server: &str) -> Option<Ipv6Net> {
-        let authority = authority_of(server);
-        let address = authority.strip_prefix('[').and_then(|it| it.split(']').next()).unwrap_or(authority);
-        Some(Ipv6Net::new_assert(address.parse().ok()?, 64).trunc())
+    /// The DNS names of all servers, including those that guests may share.
+    pub fn all_names(&self) -> BTreeSet<String> {
+        let of_services = self.services.iter().filter_map(|service| match &service.host {
+            ServerHost::Name(name) => Some(name),
+            ServerHost::Address(_) => None,
+        });
+        self.names.iter().chain(of_services).cloned().collect()
     }
 
     /// Whether the infrastructure or a host's overlay endpoint may differ between the states. Placements and reports
@@ -68,46 +84,38 @@ impl Infrastructure {
             || before.machines.digest() != after.machines.digest()
             || before.host_addresses.digest() != after.host_addresses.digest()
             || before.overlay_options.digest() != after.overlay_options.digest()
-            || before.domains.digest() != after.domains.digest()
-            || before.fence_devices.digest() != after.fence_devices.digest()
+            || Self::servers_digest(before) != Self::servers_digest(after)
+                && Self::servers(before) != Self::servers(after)
     }
 
-    /// Adds a name or an IPv4 address, which may have a port or be a URL.
+    /// Adds a server with all its ports. It is a name or an IP address, which may have a port or be a URL.
     pub fn add(&mut self, server: &str) {
-        let authority = authority_of(server);
-        if authority.starts_with('[') || matches!(authority.parse(), Ok(IpAddr::V6(_))) {
-            return;
+        match ServerAddress::parse(server).map(|address| address.host) {
+            Some(ServerHost::Address(IpAddr::V4(ip))) => self.addresses.insert(ip),
+            Some(ServerHost::Address(IpAddr::V6(ip))) => self.ipv6_subnets.insert(subnet_around(ip)),
+            Some(ServerHost::Name(name)) => self.names.insert(name),
+            None => false,
+        };
+    }
+
+    /// Adds only the port of a URL.
+    pub fn add_service(&mut self, url: &str) {
+        ServerAddress::parse(url).into_iter().for_each(|address| self.insert_service(address, false));
+    }
+
+    fn add_object_store(&mut self, url: &str) {
+        match ServerAddress::parse(url) {
+            Some(address) if matches!(address.host, ServerHost::Name(_)) => self.insert_service(address, true),
+            _ => self.add(url),
         }
-        let host = authority.split(':').next().unwrap_or_default();
-        match host.parse() {
-            Ok(address) => drop(self.addresses.insert(address)),
-            Err(_) => self.names.extend((!host.is_empty()).then(|| host.to_owned())),
-        }
+    }
+
+    fn insert_service(&mut self, ServerAddress { host, ports }: ServerAddress, denies_all_ports: bool) {
+        self.services.extend(ports.into_iter().map(|port| Service { host: host.clone(), port, denies_all_ports }));
     }
 }
 
-fn authority_of(server: &str) -> &str {
-    let server = server.trim();
-    server.split_once("://").map_or(server, |(_, rest)| rest).split('/').next().unwrap_or_default()
-}
-
-/// The storage servers and the fence devices, as their settings name them.
-fn configured_servers(state: &State) -> Vec<&str> {
-    let mut servers = Vec::new();
-    for domain in state.domains.values() {
-        match &domain.place {
-            DomainPlace::Nfs { export, .. } => {
-                servers.push(export.split_once(":/").map_or(&**export, |(server, _)| server))
-            }
-            DomainPlace::Block { iscsi, .. } => servers.extend(iscsi.iter().flat_map(|iscsi| iscsi.portal.split(','))),
-            DomainPlace::Cephfs { ceph, .. } | DomainPlace::Rbd { ceph, .. } => {
-                servers.extend(ceph.monitors.iter().map(String::as_str))
-            }
-            DomainPlace::Local { .. } | DomainPlace::Shared { .. } => {}
-        }
-    }
-    for device in state.fence_devices.values().flatten() {
-        servers.extend(DEVICE_OPTIONS.iter().filter_map(|option| device.options.get(*option)).map(String::as_str));
-    }
-    servers
+/// The /64 of an address, from which a machine takes further addresses by itself.
+pub(super) fn subnet_around(ip: Ipv6Addr) -> Ipv6Net {
+    Ipv6Net::new_assert(ip, 64).trunc()
 }

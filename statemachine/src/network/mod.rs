@@ -1,13 +1,14 @@
 //! Guest networks: overlay and physical networks, the addresses of NICs, and what each host reports about them
 //! (docs/design/networks.md).
 //!
-//! [`HostPlan`] maps the state to the entries that one host programs into its kernel, and [`Infrastructure`] lists the
+//! [`HostPlan`] maps the state to the entries that one host programs into its kernel, and [`DenyList`] has the
 //! destinations that guests may not reach. [`HostNetworkConfig`] and [`NetworkRole`] are about the hosts' own traffic.
 
 mod address_set;
 mod addresses;
 mod api_address;
 mod bond;
+mod deny_list;
 mod dhcp;
 mod explain;
 mod filter_rule;
@@ -27,11 +28,14 @@ mod plan;
 mod reserved_macs;
 mod roles;
 mod security_group;
+mod server_address;
+mod servers;
 
 pub use address_set::AddressSet;
 pub use addresses::{NicAddress, dns_names};
 pub use api_address::{ApiAddress, ApiPhase};
 pub use bond::{ArpValidate, BondHashPolicy, BondOptions, BondingMode, LacpRate, PrimaryReselect};
+pub use deny_list::DenyList;
 pub use dhcp::DhcpOptions;
 pub use explain::{Endpoint, TrafficExplanation, TrafficStep, Verdict};
 pub use filter_rule::{FilterRule, RuleAction};

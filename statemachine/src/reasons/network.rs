@@ -295,22 +295,30 @@ reasons! {
     traffic_address_not_assigned(nic: Word, vm: Word, assigned: Word, given: Word) =
         "NIC {nic} of VM {vm} can use only {assigned}, not {given}";
     traffic_address_protected(ip: Word, network: Word) =
-        "{ip} is a host, a storage server, a fence device or link-local; `quorate network set {network} --allow` \
-         permits it";
+        "{ip} is a host, a storage or backup server, a fence device or in a protected subnet; `quorate network set \
+         {network} --allow` permits it";
     traffic_address_unused(network: Word, ip: Word) = "no guest on network {network} has {ip}";
     traffic_between_overlays(network: Word) =
         "network {network} is an overlay, which guests of other overlays reach only at floating addresses";
+    traffic_deny_list_unknown(host: Word) =
+        "host {host} has not returned the servers and subnets that it blocks; check it with `quorate status`, and \
+         try again";
     traffic_dhcp_blocked(network: Word) = "network {network} passes DHCP only to and from its gateway";
     TRAFFIC_DHCP_CLIENT = "a DHCP client needs no rule";
     TRAFFIC_FAMILIES_DIFFER = "one is IPv4 and the other IPv6; use one version";
     traffic_gateway_port_closed(network: Word) = "the gateway of network {network} responds to DNS, DHCP and ping only";
     traffic_ipv4_only(network: Word) = "network {network} carries only IPv4";
     traffic_ipv6_internal(network: Word) = "network {network} carries IPv6 only between its guests";
+    traffic_ipv6_port_protected(port: Word, ip: Word) =
+        "port {port} of {ip} is a service that the hosts use, which guests cannot reach over IPv6";
     traffic_no_inbound_path(network: Word) =
         "network {network} is an overlay, and no port forward or floating address leads to this port";
     traffic_no_nat(network: Word) = "network {network} has no outbound NAT";
     traffic_no_rule(groups: Text) = "no rule of {groups} matches; add one with `quorate security-group allow`";
     TRAFFIC_PORT_INVALID = "specify tcp or udp with a port from 1 to 65535, or icmp without a port";
+    traffic_port_protected(port: Word, ip: Word, network: Word) =
+        "port {port} of {ip} is a service that the hosts use, such as a directory, a webhook or an image source; \
+         `quorate network set {network} --allow` permits it";
     traffic_rule_matches(rule: Text, group: Word) = "`{rule}` of group {group} matches";
     traffic_rule_may_match(rule: Text, group: Word) =
         "`{rule}` of group {group} may match, but the peer's address is unknown; specify it as VM@ADDRESS";
@@ -319,10 +327,9 @@ reasons! {
     TRAFFIC_SAME_NIC = "both are the same NIC, whose guest handles that traffic";
     traffic_through_floating_ip(network: Word, ip: Word) = "it enters network {network} at floating address {ip}";
     TRAFFIC_THROUGH_LAN = "the LAN carries it; its routers and firewalls are not checked";
-    traffic_through_nat(network: Word, source: Cause) =
-        "it leaves network {network} through NAT, with {source}; the host also blocks its own file servers and other \
-         subnets";
+    traffic_through_nat(network: Word, source: Cause) = "it leaves network {network} through NAT, with {source}";
     traffic_through_port_forward(network: Word, port: Text) = "it enters network {network} at {port} of any host";
+    traffic_tunnel_port(port: Word, ip: Word) = "UDP port {port} of {ip} is reserved for the tunnels between hosts";
     TRAFFIC_UNFILTERED = "its NIC has no security group, so all traffic passes";
     TRAFFIC_WITH_GATEWAY = "traffic with the network's gateway always passes";
     TRAFFIC_WITHOUT_VM = "neither address belongs to a VM; specify a VM by its name";

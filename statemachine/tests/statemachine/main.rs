@@ -9,6 +9,7 @@ mod world;
 mod backup_group_rules;
 mod backup_rules;
 mod data_center_rules;
+mod deny_list_rules;
 mod device_rules;
 mod direct_lun_rules;
 mod edit_rules;

@@ -125,6 +125,28 @@ fn flows_follow_a_migrating_guest_and_outlive_its_hostd_with_tun_with_kvm_with_s
 }
 
 #[test]
+fn any_host_explains_what_the_host_of_a_guest_denies_with_tun_with_kvm_with_seabios() {
+    let (hosts, dir) = site(SHARED_DISK);
+    let verdict = |target: &str| hosts[1].json(&format!("network explain echo {target}"))["item"]["verdict"].take();
+    assert_eq!(["10.0.0.254:8080", "10.5.0.9:2049"].map(verdict), ["allowed"; 2]);
+
+    // Only the guest's host resolves the name, and has the subnet.
+    dir.sh(&format!(
+        "echo 10.0.0.254 alerts.test >hosts; nsenter --target {} --mount mount --bind $PWD/hosts /etc/hosts
+         ip -n n1 link add san up type bridge; ip -n n1 address add 10.5.0.1/24 dev san",
+        hosts[0].pid()
+    ));
+    hosts[0].ok("webhook create alerts http://alerts.test:8080/events --kind HostFenced");
+    until("both are denied", || ["10.0.0.254:8080", "10.5.0.9:2049"].map(verdict) == ["blocked"; 2]);
+    assert_eq!(verdict("10.0.0.254:80"), "allowed");
+    let filter = format!("nsenter --net=/proc/{}/root$PWD/n1/run/netns/default.1 nft list ruleset", hosts[0].pid());
+    assert!(dir.sh(&filter).contains("10.0.0.254 . 8080"));
+
+    hosts[2].ok("network set default --allow 10.0.0.254");
+    assert_eq!(verdict("10.0.0.254:8080"), "allowed");
+}
+
+#[test]
 fn a_cancelled_migration_loses_no_packet_with_tun_with_kvm_with_seabios() {
     let (hosts, dir) = site(SHARED_DISK);
     // Only the migration stream uses TCP, so the migration cannot end before it is cancelled.

@@ -176,9 +176,9 @@ async fn progress(trial: &Trial) -> Progress {
     }
 }
 
-/// The addresses of the storage servers and fence devices.
+/// The addresses of the storage servers, backup servers and fence devices.
 async fn servers(state: &State) -> BTreeSet<IpAddr> {
-    let Infrastructure { addresses, names } = Infrastructure::servers(state);
+    let Infrastructure { addresses, names, .. } = Infrastructure::servers(state);
     let resolve = async |name: String| timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((name, 0))).await.ok()?.ok();
     let resolved = futures::future::join_all(names.into_iter().map(resolve)).await.into_iter().flatten().flatten();
     addresses.into_iter().map(IpAddr::V4).chain(resolved.map(|address| address.ip())).collect()

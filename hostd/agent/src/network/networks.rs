@@ -13,7 +13,7 @@ use consensus::store::event_store::EventStore;
 use hostd_api::network::NO_LINK;
 use overlay::{Capture, DropCount, Overlay, Warning};
 use pnet_base::MacAddr;
-use statemachine::network::OverlayStatus;
+use statemachine::network::{DenyList, OverlayStatus};
 use statemachine::state::Nic;
 use statemachine::{BootId, Fold, HostId, Seq, VmId};
 use tokio::net::{TcpSocket, TcpStream};
@@ -194,6 +194,11 @@ impl Networks {
             too_large.chain(no_link).chain(overlay.errors()).collect()
         };
         shared.run(check).await.unwrap_or_default()
+    }
+
+    /// What this host denies its guests. `None` until it has caught up with the log.
+    pub async fn deny_list(&self) -> Option<DenyList> {
+        self.0.as_ref()?.run(|overlay| overlay.deny_list()).await
     }
 
     /// The drop counters of the NICs with security groups, as they were last read.

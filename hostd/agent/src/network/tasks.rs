@@ -3,10 +3,12 @@
 //! recorded in the log and has its own alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt};
 use overlay::Reachability;
 use statemachine::BootId;
 use statemachine::command::{Command, TrafficCommand};
@@ -28,6 +30,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
+const PARALLEL_LOOKUPS_MAX: usize = 16;
 const REPORT_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) fn all(
@@ -68,7 +71,12 @@ pub(super) fn all(
         Task::new("network-drops", COUNT_INTERVAL, shared.clone(), |shared| count_drops(shared).boxed()).wait_first(),
         Task::new("network-servers", REPAIR_INTERVAL, (shared.clone(), ResolvedAt::new()), |(shared, resolved_at)| {
             resolve_servers(shared, resolved_at).boxed()
-        }),
+        })
+        .on_change_of(shared.fold.clone(), |fold| {
+            (Infrastructure::servers_digest(&fold.state), fold.state.networks.len())
+        })
+        // The host has caught up, and is about to start guests.
+        .on_change_of(shared.status.subscribe(), Option::is_some),
         Task::new("network-report", NO_PERIOD, (shared.clone(), cluster.clone(), boot), |(shared, cluster, boot)| {
             report(shared, &**cluster, *boot).boxed()
         })
@@ -153,26 +161,33 @@ async fn count_drops(shared: &Arc<Shared>) -> PassResult {
 /// By server name.
 type ResolvedAt = BTreeMap<String, Instant>;
 
-/// Resolves the names of storage servers and fence devices, which guests may not reach.
+/// Resolves the names of the servers that guests may not reach. After a failure, the last known addresses stay denied.
 async fn resolve_servers(shared: &Arc<Shared>, resolved_at: &mut ResolvedAt) -> PassResult {
-    let Some(mut names) = shared.run(|overlay| overlay.server_names()).await else { return Ok(Pass::Skipped) };
+    let all_names = shared.run(|overlay| (overlay.server_names(), overlay.dedicated_server_names())).await;
+    let Some((mut names, dedicated)) = all_names else { return Ok(Pass::Skipped) };
     resolved_at.retain(|name, at| names.contains(name) && at.elapsed() < RESOLVE_INTERVAL);
     names.retain(|name| !resolved_at.contains_key(name));
+    let mut lookups = futures::stream::iter(names).map(resolve).buffer_unordered(PARALLEL_LOOKUPS_MAX);
     let mut outcome = Ok(Pass::Done);
-    for name in names {
-        let found = match tokio::net::lookup_host((name.clone(), 0)).await {
-            Ok(found) => found,
-            // The last known addresses stay denied.
-            Err(error) => {
-                outcome = Err(format!("cannot resolve {name}, which guests must not reach: {error}"));
-                continue;
+    while let Some((name, result)) = lookups.next().await {
+        match result {
+            Ok(addresses) => {
+                resolved_at.insert(name.clone(), Instant::now());
+                shared.run(move |overlay| overlay.set_server_addresses(name, addresses)).await;
             }
-        };
-        resolved_at.insert(name.clone(), Instant::now());
-        let addresses: BTreeSet<_> = found.map(|address| address.ip()).collect();
-        shared.run(move |overlay| overlay.set_resolved_addresses(name, addresses)).await;
+            Err(error) if dedicated.contains(&name) => {
+                outcome = Err(format!("cannot resolve {name}, which guests must not reach: {error}"));
+            }
+            // A host behind a proxy resolves no public name, and the users of these services report their own errors.
+            Err(error) => tracing::debug!("cannot resolve {name}: {error}"),
+        }
     }
     outcome
+}
+
+async fn resolve(name: String) -> (String, io::Result<BTreeSet<IpAddr>>) {
+    let found = tokio::net::lookup_host((name.clone(), 0)).await;
+    (name, found.map(|found| found.map(|address| address.ip()).collect()))
 }
 
 /// Other hosts deny their guests these addresses. The inventory is too slow for that, and omits some interfaces.

@@ -32,7 +32,7 @@ pub struct NetworkCreateRequest {
     /// Whether the traffic between hosts goes through WireGuard. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,
-    /// Ranges of hosts, storage servers and fence devices that guests may reach.
+    /// Ranges of hosts, and of servers that hosts use, that guests may reach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
     pub allow: Option<Vec<Ipv4Net>>,

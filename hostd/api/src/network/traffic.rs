@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use statemachine::command::NicPolicyChange;
-use statemachine::network::{Endpoint, IpProtocol, Rule, TrafficExplanation};
+use statemachine::network::{DenyList, Endpoint, IpProtocol, Rule, TrafficExplanation};
 use statemachine::rejection::EntityKind;
-use statemachine::{Rejection, State, VmId};
+use statemachine::{HostId, Rejection, State, VmId};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::find;
@@ -183,9 +183,15 @@ impl ExplainQuery {
         [&self.from, &self.to].map(|text| endpoint(state, text).ok()?.vm)
     }
 
-    pub fn explain(&self, state: &State) -> Result<TrafficExplanation, Rejection> {
+    /// The host whose deny list applies to the connection.
+    pub fn filtering_host(&self, state: &State) -> Option<HostId> {
+        state.filtering_host((&endpoint(state, &self.from).ok()?, &endpoint(state, &self.to).ok()?))
+    }
+
+    pub fn explain(&self, state: &State, deny_list: Option<&DenyList>) -> Result<TrafficExplanation, Rejection> {
         let protocol = self.protocol.unwrap_or(if self.port.is_some() { IpProtocol::Tcp } else { IpProtocol::Icmp });
-        state.explain((&endpoint(state, &self.from)?, &endpoint(state, &self.to)?), protocol, self.port)
+        let ends = (&endpoint(state, &self.from)?, &endpoint(state, &self.to)?);
+        state.explain_with(ends, protocol, self.port, deny_list)
     }
 }
 

@@ -2,20 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
-use ipnet::{Ipv4Net, Ipv6Net};
+use common::warehouse;
 use statemachine::State;
-use statemachine::network::Infrastructure;
+use statemachine::network::{DenyList, Infrastructure};
 
-use crate::host::{HostNetwork, file_servers};
+use crate::host::file_servers;
 use crate::ipv6_gateway;
 use crate::reconcile::Overlay;
-
-/// Contains the transit addresses, and the metadata services of clouds.
-const LINK_LOCAL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16);
 
 /// The last known addresses of the servers that are configured by name. A file keeps them for the next process, which
 /// must not open these addresses while DNS is down.
@@ -31,9 +28,10 @@ impl ServerAddresses {
         ServerAddresses { path, by_name }
     }
 
-    pub(crate) fn set(&mut self, name: String, addresses: BTreeSet<IpAddr>) {
+    /// Returns whether the addresses have changed.
+    fn set(&mut self, name: String, addresses: BTreeSet<IpAddr>) -> bool {
         if self.by_name.insert(name, addresses.clone()) == Some(addresses) {
-            return;
+            return false;
         }
         let (temporary, bytes) =
             (self.path.with_extension("new"), serde_json::to_vec(&self.by_name).unwrap_or_default());
@@ -41,40 +39,48 @@ impl ServerAddresses {
         if let Err(error) = file.mode(0o666).write(&bytes) {
             tracing::warn!("cannot write {}: {error}", self.path.display());
         }
-    }
-
-    pub(crate) fn denied(&self, state: &State, host: &HostNetwork) -> BTreeSet<Ipv4Net> {
-        let Infrastructure { addresses, names } = infrastructure(state);
-        let resolved = self.resolved(&names).filter_map(|ip| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None });
-        addresses.into_iter().chain(resolved).map(Ipv4Net::from).chain(host.denied()).chain([LINK_LOCAL]).collect()
-    }
-
-    pub(crate) fn denied_ipv6(&self, state: &State) -> BTreeSet<Ipv6Net> {
-        let (names, mounts) = (infrastructure(state).names, mounts());
-        let resolved = self.resolved(&names).filter_map(|ip| Infrastructure::ipv6_subnet_of(&ip.to_string()));
-        let mounted = file_servers(&mounts).into_iter().filter_map(Infrastructure::ipv6_subnet_of);
-        resolved.chain(mounted).chain(Infrastructure::ipv6_subnets(state)).chain(ipv6_gateway::host_subnets()).collect()
-    }
-
-    fn resolved<'a>(&'a self, names: &'a BTreeSet<String>) -> impl Iterator<Item = &'a IpAddr> {
-        names.iter().filter_map(|name| self.by_name.get(name)).flatten()
+        true
     }
 }
 
 impl Overlay {
-    /// Like [`Overlay::set_server_addresses`], for both IP versions.
-    pub fn set_resolved_addresses(&mut self, name: String, addresses: BTreeSet<IpAddr>) {
-        self.servers.set(name, addresses);
+    /// What this host denies its guests.
+    pub fn deny_list(&self) -> DenyList {
+        let state = self.state();
+        let mut list = DenyList::new(state, &infrastructure(state), &self.servers.by_name);
+        list.ipv4.extend(self.host.denied());
+        if state.networks.values().any(|network| state.has_outbound_ipv6(network)) {
+            list.ipv6.extend(ipv6_gateway::host_subnets());
+        }
+        list
+    }
+
+    /// The DNS names of the servers that the hosts use. The caller resolves them, because that can hang.
+    pub fn server_names(&self) -> BTreeSet<String> {
+        let is_needed = self.underlay.is_some() && !self.state().networks.is_empty();
+        if is_needed { infrastructure(self.state()).all_names() } else { BTreeSet::new() }
+    }
+
+    /// The [`Overlay::server_names`] of storage servers and fence devices.
+    pub fn dedicated_server_names(&self) -> BTreeSet<String> {
+        infrastructure(self.state()).names
+    }
+
+    /// Records the addresses of one of the [`Overlay::server_names`], and updates the filters.
+    pub fn set_server_addresses(&mut self, name: String, addresses: BTreeSet<impl Into<IpAddr>>) {
+        if self.servers.set(name, addresses.into_iter().map(Into::into).collect()) {
+            self.repair();
+        }
     }
 }
 
-fn mounts() -> String {
-    String::from_utf8_lossy(&fs::read("/proc/self/mounts").unwrap_or_default()).into_owned()
-}
-
-/// The site's infrastructure, and the servers of this host's mounts.
-pub(crate) fn infrastructure(state: &State) -> Infrastructure {
+/// The site's infrastructure, and the servers that only this host knows: those of its mounts and of its warehouse.
+fn infrastructure(state: &State) -> Infrastructure {
     let mut infrastructure = Infrastructure::of(state);
-    file_servers(&mounts()).into_iter().for_each(|server| infrastructure.add(server));
+    let mounts = String::from_utf8_lossy(&fs::read("/proc/self/mounts").unwrap_or_default()).into_owned();
+    file_servers(&mounts).into_iter().for_each(|server| infrastructure.add(server));
+    if let Some(url) = warehouse::service_database().and_then(|database| warehouse::server_url(&database)) {
+        infrastructure.add_service(&url);
+    }
     infrastructure
 }

@@ -3,12 +3,11 @@
 //! Before Linux 6.17, IPv6 forwarding is one setting for all interfaces, which also ends a host's own autoconfiguration.
 //! hostd therefore never enables it on the host.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::net::Ipv6Addr;
 
 use ipnet::Ipv6Net;
-use statemachine::network::{Network, NetworkPath, PathResult, PathStatus};
+use statemachine::network::{DenyList, Network, NetworkPath, PathResult, PathStatus};
 use statemachine::reasons;
 
 use crate::error::Result;
@@ -28,15 +27,18 @@ const NEIGHBOR_MESSAGES_PER_SECOND: u32 = 10;
 
 /// Replaces the table `ip6 quorate`. Guests reach only global addresses, except for Teredo and 6to4, which embed IPv4.
 /// The kernel responds to some packets before the forward hook, so `raw_in` drops those whose source the guest can choose.
-pub(crate) fn table(subnet: Ipv6Net, denied: Option<&BTreeSet<Ipv6Net>>, keep_counts: bool) -> String {
+pub(crate) fn table(subnet: Ipv6Net, denied: Option<&DenyList>, keep_counts: bool) -> String {
     let verb = if keep_counts && denied.is_some() { "flush" } else { "delete" };
     let replace = format!("add table ip6 quorate\n{verb} table ip6 quorate\n");
     let Some(denied) = denied else { return replace };
     let reject = "reject with icmpv6 type admin-prohibited";
-    let elements = fill("ip6 quorate denied", Ipv6Net::aggregate(&denied.iter().copied().collect()));
+    let ports = denied.ports.iter().filter(|it| it.is_ipv6()).map(|it| format!("{} . {}", it.ip(), it.port()));
+    let elements = fill("ip6 quorate denied", Ipv6Net::aggregate(&denied.ipv6.iter().copied().collect()))
+        + &fill("ip6 quorate denied_ports", ports);
     format!(
         r#"{replace}table ip6 quorate {{
     set denied {{ type ipv6_addr; flags interval; }}
+    set denied_ports {{ type ipv6_addr . inet_service; }}
     set connections {{ type ipv6_addr; flags dynamic; size 65536; }}
     set neighbors {{ type ether_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
     chain raw_in {{
@@ -57,6 +59,7 @@ pub(crate) fn table(subnet: Ipv6Net, denied: Option<&BTreeSet<Ipv6Net>>, keep_co
         ip6 daddr != {GLOBAL} {reject}
         ip6 daddr {{ 2001::/32, 2002::/16 }} {reject}
         ip6 daddr @denied {reject}
+        meta l4proto {{ tcp, udp }} ip6 daddr . th dport @denied_ports {reject}
         ct state invalid drop
         ct state new ct status ! confirmed add @connections {{ ip6 saddr ct count over {CONNECTION_LIMIT} }} {reject}
         accept

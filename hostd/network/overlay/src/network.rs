@@ -141,7 +141,7 @@ impl LocalNetwork {
         rules?;
         self.set_up_uplink(environment.host, settings.source)?;
         if self.definition.ipv6_subnet.is_some() {
-            let (inside, is_on) = ((&*self.namespace, &mut self.links), settings.ipv6_denied.is_some());
+            let (inside, is_on) = ((&*self.namespace, &mut self.links), settings.has_outbound_ipv6);
             ipv6_gateway::set_up(inside, environment.host, &self.definition, is_on)?;
         }
         self.ensure_server(environment.config)?;

@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ipnet::Ipv4Net;
-use statemachine::network::{Change, Entry, HostPlan, Infrastructure, PhysicalNetwork, overlaps, overlay_port};
+use statemachine::network::{
+    Change, DenyList, Entry, HostPlan, Infrastructure, PhysicalNetwork, overlaps, overlay_port,
+};
 use statemachine::project::OwnedObject;
 use statemachine::state::{Liveness, Nic};
 use statemachine::{HostId, State, VmId};
 
-use crate::denied::{self, ServerAddresses};
+use crate::denied::ServerAddresses;
 use crate::error::{Error, Result};
 use crate::firewall::Firewall;
 use crate::firewalld;
@@ -293,17 +295,6 @@ impl Overlay {
         std::mem::take(&mut self.firewall.was_restored)
     }
 
-    /// The DNS names of storage servers and fence devices. The caller resolves them, because that can hang.
-    pub fn server_names(&self) -> BTreeSet<String> {
-        let is_needed = self.underlay.is_some() && !self.state().networks.is_empty();
-        if is_needed { denied::infrastructure(self.state()).names } else { BTreeSet::new() }
-    }
-
-    /// Guests are denied these addresses from the next [`Overlay::repair`] on.
-    pub fn set_server_addresses(&mut self, name: String, addresses: BTreeSet<Ipv4Addr>) {
-        self.servers.set(name, addresses.into_iter().map(Into::into).collect());
-    }
-
     /// The probes for the hosts that are up, over each type of overlay that works on both ends.
     pub fn probe_round(&self) -> Option<ProbeRound> {
         let (state, own) = (self.plan.state(), self.endpoint()?);
@@ -403,11 +394,7 @@ impl Overlay {
     }
 
     fn reconcile_floating(&mut self) {
-        let denied = if self.state().floating_attachments.is_empty() {
-            BTreeSet::new()
-        } else {
-            self.servers.denied(self.state(), &self.host)
-        };
+        let denied = if self.state().floating_attachments.is_empty() { DenyList::default() } else { self.deny_list() };
         let Overlay { config, plan, networks: overlays, physical, floating, .. } = self;
         floating.reconcile(floating::Environment { config, plan, overlays, physical, denied: &denied });
     }

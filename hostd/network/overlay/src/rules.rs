@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use pnet_base::MacAddr;
-use statemachine::network::{Entry, HostPort, IpProtocol, floating_mac, gateway_mac};
+use statemachine::network::{DenyList, Entry, HostPort, IpProtocol, floating_mac, gateway_mac};
 
 use crate::floating::PORT_PREFIX;
 use crate::health::guest::{EXEMPT_ADDRESSES, IS_SYNTHETIC, PORT as SYNTHETIC_PORT};
@@ -45,7 +45,7 @@ pub(crate) struct Settings {
     pub(crate) index: u16,
     pub(crate) subnet: Ipv4Net,
     pub(crate) mtu: u16,
-    pub(crate) denied: BTreeSet<Ipv4Net>,
+    pub(crate) denied: DenyList,
     pub(crate) allowed: Vec<Ipv4Net>,
     /// The UDP ports of plain VXLAN, which accepts every packet from a host's address.
     pub(crate) tunnel_ports: BTreeSet<u16>,
@@ -53,8 +53,7 @@ pub(crate) struct Settings {
     pub(crate) ipv6_subnet: Option<Ipv6Net>,
     /// The outbound address on this host, if it is not the host's own.
     pub(crate) source: Option<Ipv4Addr>,
-    /// With outbound IPv6, the destinations that guests may not reach.
-    pub(crate) ipv6_denied: Option<BTreeSet<Ipv6Net>>,
+    pub(crate) has_outbound_ipv6: bool,
     /// The further addresses of local and incoming NICs.
     pub(crate) further: Vec<(MacAddr, Ipv4Net)>,
     /// The further addresses within the subnet of all running guests.
@@ -73,7 +72,8 @@ pub(crate) fn tables(settings: &Settings, keep_flows: bool) -> String {
     }
     text += &bridge_table(settings);
     text += &ip_table(settings);
-    text.extend(settings.ipv6_subnet.map(|it| ipv6_gateway::table(it, settings.ipv6_denied.as_ref(), keep_flows)));
+    let ipv6_denied = settings.has_outbound_ipv6.then_some(&settings.denied);
+    text.extend(settings.ipv6_subnet.map(|it| ipv6_gateway::table(it, ipv6_denied, keep_flows)));
     for set in PLAN_SETS {
         let _ = writeln!(text, "flush set bridge quorate {set}");
     }
@@ -96,7 +96,7 @@ pub(crate) fn tables(settings: &Settings, keep_flows: bool) -> String {
         text += &fill(&format!("{family} quorate shared"), Ipv4Net::aggregate(&settings.shared));
         text += &fill(&format!("{family} quorate routed"), Ipv4Net::aggregate(&settings.routed));
     }
-    text += &fill("ip quorate denied", &settings.denied);
+    text += &fill_denied(&settings.denied);
     text += &fill("ip quorate allowed", &settings.allowed);
     text + &fill("ip quorate tunnel_ports", &settings.tunnel_ports)
 }
@@ -146,6 +146,12 @@ pub(crate) fn fill(set: &str, elements: impl IntoIterator<Item = impl Display>) 
     }
 }
 
+/// Replaces the elements of the sets `denied` and `denied_ports` of the `ip` table.
+pub(crate) fn fill_denied(denied: &DenyList) -> String {
+    let ports = denied.ports.iter().filter(|it| it.is_ipv4()).map(|it| format!("{} . {}", it.ip(), it.port()));
+    fill("ip quorate denied", &denied.ipv4) + &fill("ip quorate denied_ports", ports)
+}
+
 pub(crate) fn list(elements: impl IntoIterator<Item = impl Display>) -> String {
     elements.into_iter().map(|element| element.to_string()).collect::<Vec<_>>().join(", ")
 }
@@ -173,7 +179,7 @@ fn bridge_table(settings: &Settings) -> String {
     let gateway = Ipv4Addr::from_bits(subnet.network().to_bits() | 1);
     let [ipv4_mss, ipv6_mss] = [40, 60].map(|headers| mtu.saturating_sub(headers));
     let is_gateway = format!("& ff:ff:ff:ff:00:00 == {any}");
-    let has_ipv6_gateway = settings.ipv6_denied.is_some();
+    let has_ipv6_gateway = settings.has_outbound_ipv6;
     let ipv6 = settings.ipv6_subnet.map(|subnet| ipv6_chains(subnet, has_ipv6_gateway));
     let ipv6 = ipv6.unwrap_or_else(|| "chain from_ipv6 { drop; }".to_owned());
     let to_ipv6_gateway = if has_ipv6_gateway { format!("iifname != \"{VXLAN}\" accept") } else { String::new() };
@@ -383,6 +389,7 @@ fn ip_table(settings: &Settings) -> String {
     format!(
         r#"table ip quorate {{
     set denied {{ type ipv4_addr; flags interval; auto-merge; }}
+    set denied_ports {{ type ipv4_addr . inet_service; }}
     set allowed {{ type ipv4_addr; flags interval; auto-merge; }}
     set routed {{ type ipv4_addr; flags interval; }}
     set shared {{ type ipv4_addr; flags interval; }}
@@ -444,6 +451,7 @@ fn ip_table(settings: &Settings) -> String {
         ip saddr {EXEMPT_ADDRESSES} accept
         ip daddr @allowed goto admit
         ip daddr @denied {reject}
+        meta l4proto {{ tcp, udp }} ip daddr . th dport @denied_ports {reject}
         goto admit
     }}
     chain forward {{

@@ -118,7 +118,7 @@ impl Overlay {
         }
         let has_nat = |name: &String| state.networks.get(name).is_some_and(|network| network.nat);
         firewall.unwrap_or_else(|error| fail(&|name| has_nat(name) || is_plain(name), error));
-        let denied = self.servers.denied(self.state(), &self.host);
+        let denied = self.deny_list();
         let underlay = match &mut self.underlay {
             Some(underlay) => underlay,
             none => none.insert(Underlay::open(&self.config.namespaces().join(UNDERLAY))?),
@@ -157,7 +157,7 @@ impl Overlay {
                 ipv6_subnet: definition.ipv6_subnet,
                 further: self.plan.further_addresses(vni).collect(),
                 shared: self.plan.shared_addresses(vni).collect(),
-                ipv6_denied: state.has_outbound_ipv6(definition).then(|| self.servers.denied_ipv6(state)),
+                has_outbound_ipv6: state.has_outbound_ipv6(definition),
                 source: firewall_sources.get(&vni).copied().flatten(),
                 routed: state.routed_peers(name).iter().map(|(_, peer)| peer.subnet).collect(),
             };

@@ -1,6 +1,7 @@
 //! Security groups, the policies of NICs, and the explanation of a connection.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use hostd_api::Problem;
 use hostd_api::network::{
@@ -10,15 +11,19 @@ use hostd_api::network::{
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::find;
 use hostd_api::write::WriteResponse;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use statemachine::command::TrafficCommand;
 use statemachine::network::{Rule, TrafficExplanation};
 use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
 use statemachine::state::Roles;
-use statemachine::{State, VmId, reasons};
+use statemachine::{Fold, HostId, State, VmId, reasons};
 
 use super::project_access::{OwnerFilter, denial, is_selected_or_shared};
 use super::{FilteredReader, Reader, Writer, networks};
+use crate::auth::Caller;
+
+const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// [`list_full`] without the extended rules.
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<SecurityGroupView>, Problem> {
@@ -93,15 +98,45 @@ pub async fn change_nic(writer: &Writer, vm: &str, nic: String, patch: NicPatch)
     writer.write(TrafficCommand::NicChange { vm, nic, change: patch.into() }.into()).await
 }
 
+/// The host of the source's guest responds if it can, because only it knows its mounts, its subnets and the addresses
+/// that it has resolved.
 pub async fn explain(reader: &Reader, query: &ExplainQuery) -> Result<Item<TrafficExplanation>, Problem> {
-    let view = |state: &State| -> Result<_, Problem> {
-        let filter = OwnerFilter::of(reader.caller, state);
-        // A bare address would reveal the VM that has it, and the rules of that VM.
-        let is_own = |vm: &Option<VmId>| vm.is_some_and(|vm| filter.shows(&OwnedObject::Vm(vm)));
-        if filter.roles.is_some() && !query.vms(state).iter().all(is_own) {
-            return Err(denial(reasons::EXPLAIN_OWN_VMS_ONLY));
-        }
-        Ok(query.explain(state)?)
+    let member = &reader.host.member;
+    let fold = member.read(&ReadQuery::default()).await?;
+    let state = &fold.state;
+    require_own_vms(reader, query, state)?;
+    let deny_list = match query.filtering_host(state).filter(|host| *host != member.own()) {
+        None => reader.host.networks.deny_list().await,
+        // A request from another host is not forwarded again, even if the VM has migrated since.
+        Some(_) if matches!(reader.caller, Caller::Host(_)) => None,
+        Some(host) => match explain_on(reader, &fold, host, query).await {
+            Some(explanation) => return Ok(explanation),
+            None => None,
+        },
     };
-    reader.item(&ReadQuery::default(), view).await
+    Ok(Item { applied_seq: fold.head.seq, item: query.explain(state, deny_list.as_ref())? })
+}
+
+/// A bare address would reveal the VM that has it, and the rules of that VM.
+fn require_own_vms(reader: &Reader, query: &ExplainQuery, state: &State) -> Result<(), Problem> {
+    let filter = OwnerFilter::of(reader.caller, state);
+    let is_own = |vm: &Option<VmId>| vm.is_some_and(|vm| filter.shows(&OwnedObject::Vm(vm)));
+    if filter.roles.is_some() && !query.vms(state).iter().all(is_own) {
+        return Err(denial(reasons::EXPLAIN_OWN_VMS_ONLY));
+    }
+    Ok(())
+}
+
+/// `None` if the host does not respond in time, or with an error.
+async fn explain_on(
+    reader: &Reader,
+    fold: &Fold,
+    host: HostId,
+    query: &ExplainQuery,
+) -> Option<Item<TrafficExplanation>> {
+    let [from, to] = [&query.from, &query.to].map(|end| utf8_percent_encode(end, NON_ALPHANUMERIC).to_string());
+    let mut path = format!("/v1/network-explanation?from={from}&to={to}");
+    path.extend(query.protocol.map(|protocol| format!("&protocol={protocol}")));
+    path.extend(query.port.map(|port| format!("&port={port}")));
+    tokio::time::timeout(EXPLAIN_TIMEOUT, reader.host.member.peers().get_json(fold, host, &path)).await.ok()?.ok()
 }

@@ -88,7 +88,9 @@ fn check(state: &State, network: &str, range: &FloatingRange) -> Result<(), Stri
     if let Some(gateway) = gateway.filter(|ip| range.addresses().contains(ip)) {
         return Err(reasons::range_contains_gateway(&gateway));
     }
-    if let Some(ip) = Infrastructure::of(state).addresses.range(range.addresses()).next() {
+    // A guest with a floating address can be the site's backup server.
+    let infrastructure = Infrastructure::of(state).addresses;
+    if let Some(ip) = infrastructure.range(range.addresses()).find(|ip| !state.floating_ips.contains(ip)) {
         let outbound = state.network_with_outbound_address(*ip).map(|name| reasons::address_is_outbound(ip, name));
         return Err(outbound.unwrap_or_else(|| reasons::range_contains_infrastructure(&ip)));
     }

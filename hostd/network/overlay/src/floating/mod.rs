@@ -5,15 +5,14 @@ mod rules;
 
 pub(crate) use router::Side;
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use ipnet::Ipv4Net;
-use statemachine::network::{Entry, HostPlan};
+use statemachine::network::{DenyList, Entry, HostPlan};
 
 use self::router::{Identity, Router};
 use crate::claim::Lifetime;
@@ -36,7 +35,7 @@ pub(crate) struct Environment<'a> {
     pub(crate) plan: &'a HostPlan,
     pub(crate) overlays: &'a mut BTreeMap<u32, LocalNetwork>,
     pub(crate) physical: &'a mut PhysicalNetworks,
-    pub(crate) denied: &'a BTreeSet<Ipv4Net>,
+    pub(crate) denied: &'a DenyList,
 }
 
 #[derive(Default)]

@@ -1,11 +1,11 @@
 //! The nftables rules in the namespace of a floating IP address, as text. No I/O.
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
+use statemachine::network::DenyList;
 
-use crate::rules::fill;
+use crate::rules::{fill, fill_denied};
 
 pub(super) const INSIDE: &str = "inside";
 pub(super) const OUTSIDE: &str = "outside";
@@ -15,7 +15,7 @@ pub(super) struct Settings<'a> {
     pub(super) guest: Ipv4Addr,
     /// Of the guest's overlay.
     pub(super) subnet: Ipv4Net,
-    pub(super) denied: &'a BTreeSet<Ipv4Net>,
+    pub(super) denied: &'a DenyList,
     pub(super) allowed: &'a [Ipv4Net],
 }
 
@@ -25,16 +25,17 @@ pub(super) struct Settings<'a> {
 /// Connection tracking picks up no FIN, RST or SYN-ACK, and the chains `untracked_*` translate those. They cannot do it
 /// all, because only connection tracking translates the packet inside an ICMP error.
 ///
-/// A picked-up connection has no known direction, so `outbound` denies TCP by its SYN.
+/// A picked-up connection has no known direction, so `to_denied` denies TCP by its SYN.
 pub(super) fn table(settings: &Settings<'_>) -> String {
     let Settings { ip, guest, subnet, denied, allowed } = *settings;
     let reject = "reject with icmp type admin-prohibited";
-    let sets = fill("ip quorate denied", denied) + &fill("ip quorate allowed", allowed);
+    let sets = fill_denied(denied) + &fill("ip quorate allowed", allowed);
     format!(
         r#"add table ip quorate
 flush table ip quorate
 table ip quorate {{
     set denied {{ type ipv4_addr; flags interval; auto-merge; }}
+    set denied_ports {{ type ipv4_addr . inet_service; }}
     set allowed {{ type ipv4_addr; flags interval; auto-merge; }}
     chain raw_in {{
         type filter hook prerouting priority raw; policy drop;
@@ -53,13 +54,17 @@ table ip quorate {{
     chain input {{
         type filter hook input priority filter; policy drop;
     }}
-    chain outbound {{
-        ip daddr @allowed accept
-        ip daddr != @denied accept
+    chain to_denied {{
         tcp flags & (syn|ack) == syn {reject}
         meta l4proto tcp accept
         ct direction reply accept
         {reject}
+    }}
+    chain outbound {{
+        ip daddr @allowed accept
+        ip daddr @denied goto to_denied
+        meta l4proto {{ tcp, udp }} ip daddr . th dport @denied_ports goto to_denied
+        accept
     }}
     chain forward {{
         type filter hook forward priority filter; policy accept;

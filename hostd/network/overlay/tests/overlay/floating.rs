@@ -109,6 +109,10 @@ fn a_floating_address_opens_no_host_to_the_guest() {
     let (_listener, _nfs) = (guest.listen("0.0.0.0:80"), site.hosts[1].machine.listen("0.0.0.0:2049"));
     assert_eq!(guest.connect("10.0.0.2:2049").unwrap_err().kind(), ErrorKind::HostUnreachable);
     assert!(guest.try_sh("ping -c1 -W5 10.0.0.1").unwrap_err().contains("Packet filtered"));
+    let services = [80, 8080].map(|port| site.router.listen(&format!("10.0.0.254:{port}")));
+    site.add_webhook("alerts", "http://10.0.0.254:8080/...");
+    assert_eq!(guest.connect("10.0.0.254:8080").unwrap_err().kind(), ErrorKind::HostUnreachable);
+    guest.connect("10.0.0.254:80").unwrap();
     for client in [&site.hosts[0].machine, &site.hosts[1].machine, &*neighbor, &*guest] {
         client.connect("10.0.0.100:80").unwrap();
     }
@@ -119,6 +123,7 @@ fn a_floating_address_opens_no_host_to_the_guest() {
     site.router.connect("10.0.0.100:80").unwrap();
     site.inbound(InboundCommand::FloatingAttach { ip: IP, to: None });
     assert!(!site.has_floating(0));
+    drop(services);
     let outside = site.router.listen("0.0.0.0:80");
     let _client = guest.connect(format!("{INTERNET}:80")).unwrap();
     assert_eq!(outside.accept().unwrap().1.ip().to_string(), "10.0.0.1");

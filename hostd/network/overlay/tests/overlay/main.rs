@@ -33,5 +33,6 @@ mod with_tun {
     mod routers;
     mod routing;
     mod security_groups;
+    mod servers;
     mod traffic;
 }

@@ -190,7 +190,7 @@ pub struct NetworkArgs {
     /// Encrypt the traffic between hosts with WireGuard [default: true]
     #[arg(long)]
     pub encrypt: Option<bool>,
-    /// Address or range of hosts, storage servers or fence devices that guests may reach; repeatable, replaces the list
+    /// Address or range of hosts, or of servers that hosts use, that guests may reach; repeatable, replaces the list
     ///
     /// The list has up to 64 entries. In `network set`, `none` clears it.
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
