@@ -39,7 +39,8 @@ impl State {
 
     fn has_key_copy_on(&self, domain: DomainId, counts: impl Fn(&Host) -> bool) -> bool {
         // Hosts of release 0.4 report nothing. Only voters have the keys there, and a smaller site has one voter.
-        let has_unreported_voters = self.feature_level() < KEY_COPIES_LEVEL && self.hosts.len() >= usize::from(Site::VOTERS);
+        let has_unreported_voters =
+            self.feature_level() < KEY_COPIES_LEVEL && self.hosts.len() >= usize::from(Site::VOTERS);
         let holders = self.hosts.iter().filter(|(id, host)| {
             counts(host) && (self.holds_sealing_keys(**id) || has_unreported_voters && !host.is_witness())
         });

@@ -210,9 +210,6 @@ impl Launcher {
             vmm_control::variables::provide(&variables.path)
                 .map_err(|source| LaunchError::Variables { path: variables.path.clone(), source })?;
         }
-        if identity.incoming.is_none() {
-            path_binding::record(&*self.cluster, &self.allowed_paths, (identity.vm, identity.epoch), spec)?;
-        }
         // Devices and taps come last, so that an invalid definition does not change the host.
         let (permit, hostd_dir) = ((identity.vm, identity.epoch), directory_of(&self.vms_dir));
         config.pci_devices =
@@ -222,6 +219,10 @@ impl Launcher {
         run_dir.prepare(&lock, &config, identity.incoming)?;
         if let Err(error) = self.serial_logs.begin_segment(identity.vm, identity.epoch) {
             tracing::warn!(vm = %identity.vm, "cannot store the serial log of the previous run: {error}");
+        }
+        // After every other step that can fail, so that a start which never ran does not bind the VM to this host.
+        if identity.incoming.is_none() {
+            path_binding::record(&*self.cluster, &self.allowed_paths, (identity.vm, identity.epoch), spec)?;
         }
         self.spawn(identity, &run_dir, user, (&group, bounds(spec)?), &lock, &taps)
     }

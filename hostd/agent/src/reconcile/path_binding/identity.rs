@@ -1,5 +1,6 @@
 //! Identifies the file or device under a path, so that hosts can compare what they reach (ADR 96). Blocks on storage.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -17,6 +18,8 @@ const MARKER: &str = ".quorate-directory-id";
 const MARKER_BYTES_MAX: u64 = 64;
 const SAMPLE_BYTES: u64 = 64 << 10;
 const DRBD_MAJOR: u32 = 147;
+/// The directories in sysfs that are above a device of iSCSI, Fibre Channel, NVMe over Fabrics, Ceph, NBD or DRBD.
+const NETWORK_TRANSPORTS: [&str; 6] = ["session", "rport-", "nvme-fabrics", "rbd", "nbd", "drbd"];
 
 /// How the guest uses a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,7 +158,26 @@ fn device_id(sysfs: &Path) -> Option<String> {
     }
     let id = ["dm/uuid", "md/uuid", "wwid", "device/wwid", "serial"].into_iter().find_map(read)?;
     // One host may reach a LUN through a multipath map, and another through a single path.
+    if let Some((partition, naa)) = id.strip_prefix("part").and_then(|kpartx| kpartx.split_once("-mpath-3")) {
+        return Some(format!("naa.{naa} partition {partition}"));
+    }
     Some(id.strip_prefix("mpath-3").map_or_else(|| id.clone(), |naa| format!("naa.{naa}")))
+}
+
+/// Whether other hosts can reach the block device under this path at all. A local disk or volume has an ID too.
+pub(super) fn is_network_device(path: &Path) -> bool {
+    let sysfs = |device| PathBuf::from(format!("/sys/dev/block/{}:{}", major(device), minor(device)));
+    path.metadata().is_ok_and(|it| has_network_transport(&sysfs(it.rdev())))
+}
+
+fn has_network_transport(sysfs: &Path) -> bool {
+    let Ok(sysfs) = sysfs.canonicalize() else { return false };
+    let is_multipath = fs::read(sysfs.join("dm/uuid")).is_ok_and(|uuid| uuid.starts_with(b"mpath-"));
+    let is_transport = |name: &OsStr| NETWORK_TRANSPORTS.iter().any(|it| name.as_bytes().starts_with(it.as_bytes()));
+    let lower: Vec<_> = fs::read_dir(sysfs.join("slaves")).into_iter().flatten().flatten().collect();
+    is_multipath
+        || sysfs.iter().any(is_transport)
+        || !lower.is_empty() && lower.iter().all(|device| has_network_transport(&device.path()))
 }
 
 /// Covers the whole file if it has at most `samples` blocks, and else evenly spaced ones from the first to the last.
@@ -215,12 +237,26 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         sh(
             dir.path(),
-            "mkdir -p sdb/device sdb/sdb1 dm-3/dm vdb; echo naa.6001 >sdb/device/wwid; echo 1 >sdb/sdb1/partition
-             echo mpath-36001 >dm-3/dm/uuid; echo >vdb/serial",
+            "mkdir -p sdb/device sdb/sdb1 dm-3/dm dm-4/dm vdb; echo naa.6001 >sdb/device/wwid; echo 1 >sdb/sdb1/partition
+             echo mpath-36001 >dm-3/dm/uuid; echo part1-mpath-36001 >dm-4/dm/uuid; echo >vdb/serial",
         );
-        let ids = ["sdb", "dm-3", "sdb/sdb1", "vdb"].map(|name| device_id(&dir.path().join(name)));
-        let expected = [Some("naa.6001"), Some("naa.6001"), Some("naa.6001 partition 1"), None];
+        let ids = ["sdb", "dm-3", "sdb/sdb1", "dm-4", "vdb"].map(|name| device_id(&dir.path().join(name)));
+        let expected =
+            [Some("naa.6001"), Some("naa.6001"), Some("naa.6001 partition 1"), Some("naa.6001 partition 1"), None];
         assert_eq!(ids.each_ref().map(Option::as_deref), expected);
+    }
+
+    #[test]
+    fn a_logical_volume_is_on_the_network_only_if_all_of_its_disks_are() {
+        let dir = tempfile::tempdir().unwrap();
+        sh(
+            dir.path(),
+            "mkdir -p ata1/sda host3/session1/sdb/sdb1 local/slaves san/slaves mixed/slaves map/dm
+             ln -s ../../ata1/sda local/slaves; ln -s ../../host3/session1/sdb/sdb1 san/slaves
+             ln -s ../../ata1/sda ../../map mixed/slaves; echo mpath-36001 >map/dm/uuid",
+        );
+        let devices = ["ata1/sda", "local", "mixed", "san", "map"];
+        assert_eq!(devices.map(|it| has_network_transport(&dir.path().join(it))), [false, false, false, true, true]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use statemachine::state::{
 };
 use statemachine::{Fold, reasons};
 
-use self::identity::FileUse;
+use self::identity::{FileUse, is_network_device};
 pub use self::peer::FileIdentityHandler;
 use self::peer::{Peer, identify_here, is_on_network_storage};
 pub use self::record::RecordError;
@@ -141,8 +141,8 @@ impl<'a> PathCheck<'a> {
     /// What is left to check if the bound host has failed before it has recorded its file.
     fn is_shared_storage(&self, volume: &Volume<'_>, here: &FileIdentity) -> bool {
         let (state, path) = (&self.fold.state, Path::new(volume.path));
-        if let FileLocation::Device { is_persistent, .. } = here.location {
-            return is_persistent || volume.read_only;
+        if let FileLocation::Device { .. } = here.location {
+            return volume.read_only || is_network_device(path);
         }
         let others = state.hosts.iter().filter(|(id, host)| **id != self.cluster.host() && !host.is_witness());
         let mut others = others.filter_map(|(id, _)| self.peer(*id).ok()).take(PROBED_HOSTS_MAX);
@@ -213,7 +213,7 @@ fn shares_with_older(peer: Peer<'_>, volume: &Volume<'_>, here: Option<&FileIden
     match here.map(|here| &here.location) {
         None => Ok(false),
         Some(_) if volume.read_only => Ok(true),
-        Some(FileLocation::Device { is_persistent, .. }) => Ok(*is_persistent),
+        Some(FileLocation::Device { .. }) => Ok(is_network_device(Path::new(volume.path))),
         Some(FileLocation::File { .. }) => peer.shares_directory_of(Path::new(volume.path)),
     }
 }
