@@ -118,7 +118,8 @@ operation! {
     storage_grow(path domain: &str, json body: &DomainGrow) -> WriteResponse;
 }
 operation! {
-    /// Supplies the key of an imported domain. Any other key than the one that the domain has is rejected.
+    /// Supplies the key of an imported domain, or confirms that a copy of the key exists outside the site. Any other
+    /// key than the one that the domain has is rejected.
     StorageKeyImportOperation: PUT "/v1/storage/{domain}/key" idempotency_key;
     storage_key_import(path domain: &str, json body: &DomainPassphrase) -> WriteResponse;
 }

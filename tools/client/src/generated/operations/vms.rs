@@ -263,6 +263,12 @@ operation! {
     vms_rdp(path vm: &str) -> RdpFile;
 }
 operation! {
+    /// Binds the writable disk paths of a stopped VM to the files of a host. The VM no longer sees what it has written
+    /// to another host's files.
+    VmsRebindOperation: POST "/v1/vms/{vm}/rebind" idempotency_key;
+    vms_rebind(path vm: &str, json body: &VmRebind) -> WriteResponse;
+}
+operation! {
     /// Shuts a VM down by ACPI and starts it again, which applies its pending changes.
     VmsRebootOperation: POST "/v1/vms/{vm}/reboot" idempotency_key;
     vms_reboot(path vm: &str, json body: &EmptyBody) -> WriteResponse;
@@ -294,7 +300,8 @@ operation! {
     vms_start(path vm: &str, json body: &VmStart) -> WriteResponse;
 }
 operation! {
-    /// Stops a VM, by ACPI shutdown or by immediate power-off.
+    /// Stops a VM, by ACPI shutdown or by immediate power-off. A shutdown that times out fails, and the VM is `Up`
+    /// again with `failed_shutdown`.
     VmsStopOperation: POST "/v1/vms/{vm}/stop" idempotency_key;
     vms_stop(path vm: &str, json body: &VmStop) -> WriteResponse;
 }

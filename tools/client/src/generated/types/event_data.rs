@@ -702,6 +702,13 @@ object! {
     secret: optional_nullable String,
 }
 object! {
+    /// An administrator has supplied the key of the domain, and so has a copy of it outside the site.
+    DomainKeyConfirmedEvent;
+    domain: required DomainId,
+    name: required String,
+    fingerprint: required String,
+}
+object! {
     /// The key of the domain's encrypted volumes was generated or supplied, or an import has found its fingerprint.
     DomainKeyDefinedEvent;
     domain: required DomainId,
@@ -1076,6 +1083,13 @@ enumeration! {
     DomainEncryptionChanged(Box<DomainEncryptionChangedEvent>) = "DomainEncryptionChanged",
     DomainKeyDefined(Box<DomainKeyDefinedEvent>) = "DomainKeyDefined",
     DiskEncryptionOrdered(Box<DiskEncryptionOrderedEvent>) = "DiskEncryptionOrdered",
+    TokenIssuerRecorded(Box<TokenIssuerRecordedEvent>) = "TokenIssuerRecorded",
+    VmShutdownConfigured(Box<VmShutdownConfiguredEvent>) = "VmShutdownConfigured",
+    VmShutdownTimedOut(Box<VmShutdownTimedOutEvent>) = "VmShutdownTimedOut",
+    HostSealingKeysStored(Box<HostSealingKeysStoredEvent>) = "HostSealingKeysStored",
+    DomainKeyConfirmed(Box<DomainKeyConfirmedEvent>) = "DomainKeyConfirmed",
+    VmPathsRecorded(Box<VmPathsRecordedEvent>) = "VmPathsRecorded",
+    VmPathsRebound(Box<VmPathsReboundEvent>) = "VmPathsRebound",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -1185,6 +1199,40 @@ object! {
     /// case.
     FencingSwitchedEvent;
     armed: required bool,
+}
+object! {
+    /// What a host finds under a path.
+    FileIdentity;
+    location: required FileLocation,
+    /// A digest of the size and of samples of the content. Only for files that the guest does not write.
+    content: optional_nullable String,
+}
+object! {
+    /// An inode number, and the birth time if the file system reports it.
+    FileInode;
+    number: required u64,
+    birth_us: optional_nullable u64,
+}
+enumeration! {
+    /// Where a file is stored, in terms that are equal on all hosts that reach it.
+    FileLocation: External;
+    File(FileLocationFile) = "file",
+    Device(FileLocationDevice) = "device",
+}
+object! {
+    FileLocationDevice;
+    /// A digest of the WWID, UUID or serial number.
+    id: required String,
+    /// False if the device has none of these, so that `id` is valid only on one host and until it reboots.
+    is_persistent: required bool,
+}
+object! {
+    FileLocationFile;
+    inode: required FileInode,
+    /// Absent if the directory has no marker, or if the file is a mount point.
+    entry: optional_nullable MarkedEntry,
+    /// A digest of the mount source, on a network file system.
+    export: optional_nullable String,
 }
 object! {
     /// The fields of a spec that complete its cloud-init settings and its unattend file.
@@ -1553,6 +1601,11 @@ object! {
     facts: required HostFacts,
 }
 object! {
+    /// The host has stored the keys that decrypt the site's secrets, so a recovery on it keeps them.
+    HostSealingKeysStoredEvent;
+    host: required HostId,
+}
+object! {
     /// hostd stopped in an orderly way and left its guests running, or started again.
     HostServiceChangedEvent;
     host: required HostId,
@@ -1884,6 +1937,14 @@ object! {
     selector: required DeviceSelector,
     /// The card that had the PCI address when the entry was added. Another card at that address is not offered.
     hardware_id: optional_nullable HardwareId,
+}
+object! {
+    /// A file name in a directory that has a marker file.
+    MarkedEntry;
+    /// A digest of the marker's nonce and the file name.
+    id: required String,
+    /// The marker's own inode, which `cp -a` and `rsync` cannot copy with the nonce.
+    marker: required FileInode,
 }
 object! {
     /// The migration was aborted, and the permit stays with the source.
@@ -2458,6 +2519,22 @@ object! {
     name: required String,
 }
 object! {
+    /// The options of a shutdown in progress. A shutdown with the defaults has no entry.
+    ShutdownOptions;
+    /// The run strategy that replaces `Halted` if the shutdown fails.
+    fallback: required RunStrategy,
+    /// Replaces the host's timeout.
+    timeout_s: optional_nullable u32,
+}
+enumeration! {
+    /// What a shutdown was requested for.
+    ShutdownPurpose: External;
+    Stop = "stop",
+    Halt = "halt",
+    Reboot = "reboot",
+    Evacuation = "evacuation",
+}
+object! {
     /// A sign-in failed. `user` is set only if the typed name is that of an existing user.
     SignInFailedEvent;
     address: required String,
@@ -2846,6 +2923,13 @@ object! {
     user: required Account,
 }
 object! {
+    /// The token that this batch creates is also limited by the roles of this user, who issued the token that created
+    /// it.
+    TokenIssuerRecordedEvent;
+    token: required TokenId,
+    user: required Account,
+}
+object! {
     TokenRevokedEvent;
     token: required TokenId,
 }
@@ -3112,6 +3196,19 @@ object! {
     detail: required String,
 }
 object! {
+    /// An administrator declared that the files of this host have the VM's data.
+    VmPathsReboundEvent;
+    vm: required VmId,
+    host: required HostId,
+}
+object! {
+    /// The host has identified the files under these disk paths. Other hosts must reach the same files to run the VM.
+    VmPathsRecordedEvent;
+    vm: required VmId,
+    host: required HostId,
+    files: required BTreeMap<String, FileIdentity>,
+}
+object! {
     /// HA took effect for a running guest: the permit of this epoch has this release class from now on.
     VmPermitChangedEvent;
     vm: required VmId,
@@ -3195,6 +3292,21 @@ object! {
     VmSchedulingChangedEvent;
     vm: required VmId,
     scheduling: required VmScheduling,
+}
+object! {
+    /// The shutdown in progress has other options than the defaults.
+    VmShutdownConfiguredEvent;
+    vm: required VmId,
+    options: required ShutdownOptions,
+}
+object! {
+    /// The guest did not shut down in time, and keeps running.
+    VmShutdownTimedOutEvent;
+    vm: required VmId,
+    host: required HostId,
+    counter: required u64,
+    purpose: required ShutdownPurpose,
+    timeout_ms: required u64,
 }
 object! {
     VmSpecChangedEvent;

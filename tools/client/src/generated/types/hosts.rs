@@ -196,8 +196,10 @@ object! {
 object! {
     /// `POST /v1/drain`: the guests that remain on a host that is shutting down.
     DrainView;
-    /// Empty when the host may shut down.
+    /// The host may shut down when this is empty and `wait_reason` is absent.
     guests: required Vec<DrainedGuest>,
+    /// Why the host must stay up although it has no guests, such as guests of other hosts that need its vote.
+    wait_reason: optional_nullable String,
 }
 object! {
     DrainedGuest;

@@ -213,7 +213,7 @@ object! {
     NetworkCreate new(name: String);
     /// Lowercase letters, digits and hyphens. It cannot be changed.
     name: required String,
-    /// Ranges of hosts, storage servers and fence devices that guests may reach.
+    /// Ranges of hosts, and of servers that hosts use, that guests may reach.
     allow: optional_nullable Vec<String>,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,

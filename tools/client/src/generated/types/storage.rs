@@ -54,6 +54,8 @@ object! {
     encrypted: required Vec<String>,
     partial: required Vec<String>,
     unencrypted: required Vec<String>,
+    /// Only one host has the key, so no encrypted disk can be created on the domain until a copy is confirmed.
+    needs_key_copy: optional bool,
 }
 object! {
     DomainEncryptionSet new(by_default: bool);

@@ -3,7 +3,8 @@
 use crate::macros::*;
 
 enumeration! {
-    /// The type of a task. A restore is a `job`, and `maintenance` verifies or prunes a backup repository.
+    /// The type of a task. A restore is a `job`, and `maintenance` verifies or prunes a backup repository. A `shutdown`
+    /// is listed only if it has failed.
     TaskKind: External;
     Job = "job",
     Backup = "backup",
@@ -15,6 +16,7 @@ enumeration! {
     HostUpgrade = "host_upgrade",
     HostNetwork = "host_network",
     Power = "power",
+    Shutdown = "shutdown",
 }
 enumeration! {
     /// The state of a task. `unknown` means that it ended without a result, for example because it was superseded.

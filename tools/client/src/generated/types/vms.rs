@@ -350,6 +350,13 @@ object! {
     chosen: optional_nullable HostId,
 }
 object! {
+    /// A shutdown that has timed out. It still takes effect if the guest powers itself off within an hour.
+    FailedShutdownView;
+    timeout_ms: required u64,
+    at: required u64,
+    time: required String,
+}
+object! {
     FilesystemView;
     mountpoint: required String,
     total_bytes: optional_nullable u64,
@@ -1157,6 +1164,14 @@ object! {
     unplug: optional Vec<String>,
 }
 object! {
+    /// `POST /v1/vms/{id}/rebind`.
+    VmRebind new(host: String);
+    /// Name or id of the host whose files have the VM's data.
+    host: required String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
+object! {
     /// `POST /v1/vms/{id}/run-once`. At least one field besides `host` is required.
     VmRunOnce new() secret(domain_password, password, product_key, unattend);
     /// The only devices that the firmware boots, in order: IDs of disks and NICs, and `CD1` to `CD4`.
@@ -1422,6 +1437,10 @@ object! {
     dry_run: optional bool,
     /// `shutdown` (default): ACPI power button. `power_off`: power off immediately.
     mode: optional String,
+    /// Starts the VM again after its shutdown, like `POST /v1/vms/{id}/reboot`.
+    reboot: optional bool,
+    /// The seconds after which a shutdown fails and the guest keeps running. Default: `shutdown_ms` of its host.
+    timeout_s: optional_nullable u32,
 }
 object! {
     /// `POST /v1/vms/{vm}/update`.
@@ -1482,6 +1501,8 @@ object! {
     addresses: optional Vec<NicAddress>,
     /// Absent for a VM that was created below feature level 12.
     created: optional String,
+    /// Present if the last shutdown of the running guest has timed out.
+    failed_shutdown: optional FailedShutdownView,
     /// Absent if the VM has no description, comment, tags or delete protection.
     metadata: optional VmMetadata,
     /// The dedicated CPUs and the NUMA nodes of the guest on its host.
