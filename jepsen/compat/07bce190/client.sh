@@ -21,10 +21,10 @@ does() {
 # says WHAT EXPRESSION: true of the JSON `a` that was answered.
 says() {
     local good=no why
-    why=$(python3 -c 'import json, sys; a = json.loads(sys.argv[1]); sys.exit(not eval(sys.argv[2]))' "$answer" "$2" 2>&1) && good=yes
+    why=$(python3 -c 'import json, sys; a = json.load(sys.stdin); sys.exit(not eval(sys.argv[1]))' "$2" 2>&1 <<<"$answer") && good=yes
     verdict $good "$1" "not so: $2 $(tail -n 1 <<<"$why") in $answer"
 }
-field() { python3 -c "import json, sys; print(json.loads(sys.argv[1])$1)" "$answer"; }
+field() { python3 -c "import json, sys; print(json.load(sys.stdin)$1)" <<<"$answer"; }
 q() { timeout 60 "$bin/quorate" "$@"; }
 # api CODE WHAT PATH [CURL'S OPTIONS]: by the Unix socket, with this HTTP status.
 api() { http "$1" "$2" "http://hostd$3" --unix-socket "$QUORATE_SOCKET" "${@:4}"; }
