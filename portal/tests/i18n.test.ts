@@ -41,6 +41,8 @@ test("the rules of VM states and the scheduler define no reason outside the tabl
 const PHRASES_WITHOUT_CODE = [
   "Makes the next backup incremental",
   "The data that this site had when another one took the VM over",
+  "The disks before a live restore that was not completed",
+  "The disks before a live restore, kept until that restore is complete",
   "a machine that is not a host",
   "bytes of user data",
   "given a memory target",
