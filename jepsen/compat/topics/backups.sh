@@ -146,7 +146,7 @@ check_backups() {
         echo "skip restoring with restic: restic is not installed"
     fi
     is "a deleted VM is restored with its identity" deleted_vm_is_restored
-    is "a backup continues from an old checkpoint" backup_continues
+    is "a backup has what was written after an old checkpoint" backup_continues
     is "a standby VM is added from an old claim and backup" standby_is_added
     is "an old standby VM takes over" standby_takes_over
 }
