@@ -44,3 +44,12 @@ fn with_kvm_with_seabios_the_quorum_outlasts_a_guest_that_shuts_down_with_the_si
     // The cleanup would wait for this stop after it has ended the quorum.
     n3.ok("vm stop db --power-off --wait");
 }
+
+#[test]
+fn a_dead_hostd_does_not_hold_up_the_shutdown() {
+    let dir = TestDir::new();
+    let mut host = dir.host("n1");
+    host.init(&[]);
+    host.kill();
+    host.rejects("host drain --timeout 90s", "this host is not drained");
+}

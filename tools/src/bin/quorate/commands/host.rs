@@ -1,6 +1,7 @@
 //! `quorate host ...`.
 
-use std::time::Duration;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use hostd_api::host::{DrainView, DrainedGuest, HostFence, HostPatch, HostView};
 use hostd_api::host_capability::HostCapabilitiesView;
@@ -112,6 +113,9 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
 /// Longer than any migration and shutdown timeouts that `hostd.toml` allows.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
+/// systemd does not restart hostd during a shutdown, so a longer wait would only drain a UPS.
+const HOSTD_RESTART_TIMEOUT: Duration = Duration::from_secs(30);
+
 const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// In a site of two hosts, waits until `host`, or else the host of this connection, has passed its vote to the other.
@@ -166,9 +170,18 @@ async fn warn_of_quorum(context: &Context, host: &str, has_waited: bool) {
 }
 
 async fn drain(context: &Context) -> Result<(), Failure> {
-    let client = &context.client;
+    let (client, last_response) = (&context.client, &Cell::new(Instant::now()));
     let poll = || async move {
-        let DrainView { guests: left, wait_reason } = client.drain().await?;
+        let DrainView { guests: left, wait_reason } = match client.drain().await {
+            Err(error) if error.is_unreachable() && last_response.get().elapsed() > HOSTD_RESTART_TIMEOUT => {
+                return Ok(PollResult::Failed(format!("this host is not drained: {error}")));
+            }
+            Err(error) if error.is_unreachable() => return Err(error),
+            response => {
+                last_response.set(Instant::now());
+                response?
+            }
+        };
         let name = |guest: &DrainedGuest| match guest.shuts_down {
             true => format!("{} is shutting down", guest.name),
             false => format!("{} is migrating", guest.name),
