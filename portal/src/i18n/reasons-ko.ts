@@ -746,6 +746,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "path-bound-to-host":
     "{path} 파일은 가상 머신이 {host} 호스트에서 마지막으로 사용한 파일이 아닙니다. 해당 호스트를 사용하거나 이 파일에 다시 바인딩하십시오. `quorate vm rebind {vm} --host {own}`",
   "path-not-allowed": "{file}: 이 호스트에서 허용된 경로가 아님",
+  "path-writer-unknown":
+    "가상 머신의 마지막 시작이 실패하여 데이터가 {host} 호스트의 {path} 파일에 있을 수 있습니다. 오래된 파일의 이름을 바꾸거나 이 파일에 다시 바인딩하십시오. `quorate vm rebind {vm} --host {own}`",
   "pool-exhausted": "모든 가상 머신이 할당되었습니다. 풀을 늘리려면: `quorate pool set {pool} --size N`",
   "pool-vm-in-other-pool": "이미 {pool} 풀에 속해 있으며 하나의 풀에만 속할 수 있습니다",
   "pool-vm-owner-differs": "풀과 다른 클러스터 또는 프로젝트에 속해 있습니다. 먼저 그곳으로 이동하십시오",

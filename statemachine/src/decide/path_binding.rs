@@ -24,7 +24,7 @@ pub(super) fn record(
     let (known, bindings) = (context.vm(vm)?, context.state.path_bindings_of(vm));
     let is_current = match epoch {
         Some(epoch) => known.permit.is_some_and(|permit| permit.host == host && permit.epoch == epoch),
-        None => files.keys().all(|path| bindings.get(path) == Some(&PathBinding { host, identity: None })),
+        None => files.keys().all(|path| bindings.get(path) == Some(&PathBinding::new(host, None))),
     };
     let paths: BTreeSet<_> = context.state.specs_of(&vm, known).flat_map(bound_volumes).map(|it| it.place()).collect();
     if !is_current || !files.keys().all(|path| paths.contains(path)) {
@@ -33,7 +33,7 @@ pub(super) fn record(
     let mut digests = files.values().flat_map(FileIdentity::digests);
     digests.try_for_each(|digest| validate::text("file identity", digest, DIGEST_BYTES_MAX))?;
     let is_recorded = |(path, file): (&String, &FileIdentity)| {
-        bindings.get(path).is_some_and(|binding| binding.host == host && binding.identity.as_ref() == Some(file))
+        bindings.get(path).is_some_and(|binding| binding.host == Some(host) && binding.identity.as_ref() == Some(file))
     };
     if files.iter().all(is_recorded) {
         return Ok(Decided::nothing());

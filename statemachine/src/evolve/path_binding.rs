@@ -19,7 +19,7 @@ pub(super) fn recorded(state: &mut State, e: &event::VmPathsRecorded) {
     let paths: BTreeSet<_> = state.specs_of(&e.vm, vm).flat_map(bound_volumes).map(|volume| volume.place()).collect();
     let mut bindings = state.path_bindings_of(e.vm);
     for (path, file) in &e.files {
-        bindings.insert(path.clone(), PathBinding { host: e.host, identity: Some(file.clone()) });
+        bindings.insert(path.clone(), PathBinding::new(e.host, Some(file.clone())));
     }
     bindings.retain(|path, _| paths.contains(path));
     state.path_bindings.insert(e.vm, bindings);
@@ -27,7 +27,7 @@ pub(super) fn recorded(state: &mut State, e: &event::VmPathsRecorded) {
 
 pub(super) fn rebound(state: &mut State, e: &event::VmPathsRebound) {
     let Some(vm) = state.vms.get(&e.vm) else { return };
-    let binding = PathBinding { host: e.host, identity: None };
+    let binding = PathBinding::new(e.host, None);
     let bindings = bound_volumes(&vm.spec).map(|volume| (volume.place(), binding.clone())).collect();
     state.path_bindings.insert(e.vm, bindings);
 }
@@ -38,7 +38,7 @@ pub(super) fn migrated(state: &mut State, vm: VmId, to: HostId) {
     initialize(state, vm);
     state.path_bindings.update(&vm, |bindings| {
         for volume in bound_volumes(&spec) {
-            bindings.entry(volume.place()).or_insert(PathBinding { host: to, identity: None }).host = to;
+            bindings.entry(volume.place()).or_insert(PathBinding::new(to, None)).host = Some(to);
         }
     });
 }

@@ -15,14 +15,19 @@ pub type PathBindings = BTreeMap<String, PathBinding>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathBinding {
-    /// The host whose file has the guest's data. It may have been removed.
-    pub host: HostId,
+    /// The host whose file has the guest's data. It may have been removed. `None` if the VM's last start was below
+    /// level 14 and failed, because its exit has replaced that of the host on which the guest ran.
+    pub host: Option<HostId>,
     /// `None` until that host has reported its file.
     pub identity: Option<FileIdentity>,
 }
 
 impl PathBinding {
     pub const FEATURE_LEVEL: u32 = 14;
+
+    pub fn new(host: HostId, identity: Option<FileIdentity>) -> PathBinding {
+        PathBinding { host: Some(host), identity }
+    }
 }
 
 /// What a host finds under a path.
@@ -45,10 +50,8 @@ pub enum FileLocation {
         export: Option<String>,
     },
     Device {
-        /// A digest of the WWID, UUID or serial number.
+        /// A digest of the WWID, UUID or serial number. Without those, it is valid on one host until that reboots.
         id: String,
-        /// False if the device has none of these, so that `id` is valid only on one host and until it reboots.
-        is_persistent: bool,
     },
 }
 
@@ -94,7 +97,7 @@ impl FileLocation {
                 };
                 inode.matches(other_inode) && (is_same_file_system || export.is_some() && export == other_export)
             }
-            (Device { id, .. }, Device { id: other, .. }) => id == other,
+            (Device { id }, Device { id: other }) => id == other,
             (File { .. }, Device { .. }) | (Device { .. }, File { .. }) => false,
         }
     }
@@ -116,7 +119,7 @@ impl FileIdentity {
     pub(crate) fn digests(&self) -> impl Iterator<Item = &String> {
         let (id, export) = match &self.location {
             FileLocation::File { entry, export, .. } => (entry.as_ref().map(|entry| &entry.id), export.as_ref()),
-            FileLocation::Device { id, .. } => (Some(id), None),
+            FileLocation::Device { id } => (Some(id), None),
         };
         [id, export, self.content.as_ref()].into_iter().flatten()
     }
@@ -135,10 +138,11 @@ pub fn bound_volumes(spec: &VmSpec) -> impl Iterator<Item = Volume<'_>> {
 }
 
 impl Vm {
-    /// The host on which the guest is up, or else that of its last exit.
+    /// The host on which the guest is up, or else that of its last exit if the guest ran there.
     fn last_host(&self) -> Option<HostId> {
         let up = self.observed.filter(|observed| observed.status != GuestStatus::PoweringUp);
-        up.map(|observed| observed.host).or(self.last_exit.as_ref().map(|exit| exit.host))
+        let exit = self.last_exit.as_ref().filter(|exit| exit.guest_ran());
+        up.map(|observed| observed.host).or(exit.map(|exit| exit.host))
     }
 }
 
@@ -148,11 +152,21 @@ impl State {
         if let Some(bindings) = self.path_bindings.get(&id) {
             return bindings.clone();
         }
-        let Some((vm, host)) = self.vms.get(&id).and_then(|vm| Some((vm, vm.last_host()?))) else {
+        let Some(vm) = self.vms.get(&id).filter(|vm| vm.last_host().is_some() || vm.last_exit.is_some()) else {
             return PathBindings::new();
         };
         let paths = self.specs_of(&id, vm).flat_map(bound_volumes).map(|volume| volume.place());
-        paths.map(|path| (path, PathBinding { host, identity: None })).collect()
+        paths.map(|path| (path, PathBinding { host: vm.last_host(), identity: None })).collect()
+    }
+
+    /// The hosts whose file may have the guest's data.
+    pub fn possible_writers(&self, vm: VmId, binding: &PathBinding) -> Vec<HostId> {
+        if let Some(host) = binding.host {
+            return vec![host];
+        }
+        let cluster = self.vms.get(&vm).map(|vm| vm.cluster);
+        let hosts = self.hosts.iter().filter(|(_, host)| Some(host.cluster) == cluster && !host.is_witness());
+        hosts.map(|(id, _)| *id).collect()
     }
 }
 

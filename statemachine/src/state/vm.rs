@@ -178,6 +178,10 @@ pub enum ExitReason {
 impl Exit {
     /// The detail of the `PoweredOff` exit of a permit whose guest never ran.
     pub const NOT_STARTED: &str = "stopped before it was started";
+
+    pub fn guest_ran(&self) -> bool {
+        self.reason != ExitReason::StartFailed && self.detail != Exit::NOT_STARTED
+    }
 }
 
 impl ExitReason {

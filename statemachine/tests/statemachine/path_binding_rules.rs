@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 const PATH: &str = "/srv/db.raw";
 
 fn files() -> BTreeMap<String, FileIdentity> {
-    let location = FileLocation::Device { id: "1f".to_owned(), is_persistent: true };
+    let location = FileLocation::Device { id: "1f".to_owned() };
     BTreeMap::from([(PATH.to_owned(), FileIdentity { location, content: None })])
 }
 
@@ -52,7 +52,7 @@ fn record(cluster: &mut Cluster, host: HostId, epoch: Option<Epoch>) -> Result<(
 /// The bound host, and whether it has identified its file.
 fn binding(cluster: &Cluster) -> Option<(HostId, bool)> {
     assert_eq!(invariants::check(&cluster.fold.state), []);
-    cluster.fold.state.path_bindings_of(cluster.vm("db")).get(PATH).map(|it| (it.host, it.identity.is_some()))
+    cluster.fold.state.path_bindings_of(cluster.vm("db")).get(PATH).map(|it| (it.host.unwrap(), it.identity.is_some()))
 }
 
 fn set_level(cluster: &mut Cluster, level: u32) {
@@ -91,6 +91,31 @@ fn a_vm_that_ran_below_level_14_stays_bound_after_a_failed_start_elsewhere() {
     assert_eq!(binding(&cluster), Some((first, false)));
     record(&mut cluster, first, None).unwrap();
     assert_eq!(binding(&cluster), Some((first, true)));
+}
+
+#[test]
+fn a_failed_start_below_level_14_does_not_make_its_host_the_writer() {
+    let (mut cluster, vm, mut hosts @ [first, second, _]) = site();
+    let writers = |cluster: &Cluster| {
+        let state = &cluster.fold.state;
+        state.possible_writers(vm, &state.path_bindings_of(vm)[PATH])
+    };
+    hosts.sort();
+    set_level(&mut cluster, 13);
+    start_on(&mut cluster, first);
+    report_up(&mut cluster);
+    cluster.exit("db", ExitReason::GuestPoweredOff);
+    assert_eq!(writers(&cluster), [first]);
+    start_on(&mut cluster, second);
+    cluster.exit("db", ExitReason::StartFailed);
+    assert_eq!(writers(&cluster), hosts);
+
+    set_level(&mut cluster, 14);
+    assert_eq!(record(&mut cluster, second, None), Err(Rejection::StaleReport));
+    let epoch = start_on(&mut cluster, first);
+    assert_eq!(writers(&cluster), hosts);
+    record(&mut cluster, first, Some(epoch)).unwrap();
+    assert_eq!(writers(&cluster), [first]);
 }
 
 #[test]

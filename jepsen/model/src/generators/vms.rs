@@ -115,7 +115,7 @@ fn paths_report(draw: &Draw<'_>) -> Option<Value> {
     let id = draw.vm_where(|_, vm| vm.permit.is_some() && has_writable_path(vm))?;
     let vm = draw.state.vms.get(&id)?;
     let (permit, path) = (vm.permit?, bound_volumes(&vm.spec).next()?.place());
-    let file = json!({"location": {"device": {"id": draw.name("wwid"), "is_persistent": true}}, "content": null});
+    let file = json!({"location": {"device": {"id": draw.name("wwid")}}, "content": null});
     Some(json!({"host": permit.host, "vm": id, "epoch": permit.epoch, "files": {path: file}}))
 }
 

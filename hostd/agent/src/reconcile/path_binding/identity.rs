@@ -131,10 +131,10 @@ fn locate_device(device: u64) -> io::Result<FileLocation> {
     // DRBD has no ID in sysfs, and a resource has the same minor number on its nodes.
     let drbd = (major(device) == DRBD_MAJOR).then(|| format!("drbd {number}"));
     Ok(match drbd.or_else(|| device_id(&Path::new("/sys/dev/block").join(&number))) {
-        Some(id) => FileLocation::Device { id: digest(&[id.as_bytes()]), is_persistent: true },
+        Some(id) => FileLocation::Device { id: digest(&[id.as_bytes()]) },
         None => {
             let boot = fs::read("/proc/sys/kernel/random/boot_id")?;
-            FileLocation::Device { id: digest(&[&boot, number.as_bytes()]), is_persistent: false }
+            FileLocation::Device { id: digest(&[&boot, number.as_bytes()]) }
         }
     })
 }

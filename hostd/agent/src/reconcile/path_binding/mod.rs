@@ -62,10 +62,19 @@ impl<'a> PathCheck<'a> {
     pub fn before_open(&self, spec: &VmSpec) -> Result<(), String> {
         let (bindings, own) = (self.fold.state.path_bindings_of(self.vm), self.cluster.host());
         for volume in bound_volumes(spec) {
-            let Some(binding) = bindings.get(&volume.place()).filter(|binding| binding.host != own) else { continue };
-            if !self.has_bound_file(&volume, binding).map_err(|why| self.not_compared(&volume, binding.host, &why))? {
-                let (host, own) = (self.host_name(binding.host), self.host_name(own));
-                return Err(reasons::path_bound_to_host(&volume.path, &host, &self.vm_name(), &own));
+            let Some(binding) = bindings.get(&volume.place()) else { continue };
+            if binding.host.is_none() && is_on_network_storage(Path::new(volume.path)) {
+                continue;
+            }
+            for writer in self.fold.state.possible_writers(self.vm, binding).into_iter().filter(|it| *it != own) {
+                let has_file = self.has_file_of(writer, &volume, binding.identity.as_ref());
+                if !has_file.map_err(|why| self.not_compared(&volume, writer, &why))? {
+                    let (writer, own, vm) = (self.host_name(writer), self.host_name(own), self.vm_name());
+                    return Err(match binding.host {
+                        Some(_) => reasons::path_bound_to_host(&volume.path, &writer, &vm, &own),
+                        None => reasons::path_writer_unknown(&volume.path, &writer, &vm, &own),
+                    });
+                }
             }
         }
         Ok(())
@@ -113,7 +122,12 @@ impl<'a> PathCheck<'a> {
         }
     }
 
-    fn has_bound_file(&self, volume: &Volume<'_>, binding: &PathBinding) -> Result<bool, String> {
+    fn has_file_of(
+        &self,
+        writer: HostId,
+        volume: &Volume<'_>,
+        recorded: Option<&FileIdentity>,
+    ) -> Result<bool, String> {
         let here = identify_here(volume.path, use_of(volume), self.allowed)?;
         let is_here = |there: &FileIdentity| {
             here.as_ref().is_some_and(|here| match volume.read_only {
@@ -121,14 +135,14 @@ impl<'a> PathCheck<'a> {
                 false => here.location.is_same_entry(&there.location),
             })
         };
-        let query = || self.peer(binding.host)?.identify(volume.path, use_of(volume));
-        if let Some(recorded) = &binding.identity {
+        let query = || self.peer(writer)?.identify(volume.path, use_of(volume));
+        if let Some(recorded) = recorded {
             // The directory may have been moved to shared storage since.
             return Ok(is_here(recorded) || query().is_ok_and(|there| there.as_ref().is_some_and(is_here)));
         }
         // A host without the file has no data to lose: the path was added after the VM had run there.
-        let compared = match self.is_older_release(binding.host) {
-            true => self.peer(binding.host).and_then(|peer| {
+        let compared = match self.is_older_release(writer) {
+            true => self.peer(writer).and_then(|peer| {
                 let is_file = here.as_ref().is_none_or(|here| matches!(here.location, FileLocation::File { .. }));
                 Ok(is_file && !peer.has_file(Path::new(volume.path))?
                     || shares_with_older(peer, volume, here.as_ref())?)

@@ -58,7 +58,7 @@ pub(crate) fn record(
         let found = identify_here(&path, use_of(&volume), allowed);
         let found = found.and_then(|file| file.ok_or_else(|| "it does not exist".to_owned()));
         let file = found.map_err(|why| RecordError::Identify { path: path.clone(), why })?;
-        if bindings.get(&path) != Some(&PathBinding { host, identity: Some(file.clone()) }) {
+        if bindings.get(&path) != Some(&PathBinding::new(host, Some(file.clone()))) {
             files.insert(path, file);
         }
     }
@@ -110,7 +110,7 @@ fn unidentified(state: &State, host: HostId) -> Vec<(VmId, BTreeMap<String, File
         let bindings = state.path_bindings_of(*id);
         let paths = state.specs_of(id, vm).flat_map(bound_volumes).map(|volume| (volume.place(), use_of(&volume)));
         let paths: BTreeMap<_, _> =
-            paths.filter(|(path, _)| bindings.get(path) == Some(&PathBinding { host, identity: None })).collect();
+            paths.filter(|(path, _)| bindings.get(path) == Some(&PathBinding::new(host, None))).collect();
         due.extend((!paths.is_empty()).then_some((*id, paths)));
     }
     due

@@ -1221,10 +1221,8 @@ enumeration! {
 }
 object! {
     FileLocationDevice;
-    /// A digest of the WWID, UUID or serial number.
+    /// A digest of the WWID, UUID or serial number. Without those, it is valid on one host until that reboots.
     id: required String,
-    /// False if the device has none of these, so that `id` is valid only on one host and until it reboots.
-    is_persistent: required bool,
 }
 object! {
     FileLocationFile;
