@@ -30,6 +30,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{AsyncRuntime, Raft};
 use statemachine::command::Request;
@@ -172,15 +173,22 @@ impl Node {
     }
 
     /// Like [`Node::start`], over real QUIC, but on a given platform, for example with another clock.
-    pub async fn start_with(config: NodeConfig, identity: Identity, platform: Platform) -> Result<Node, NodeError> {
-        std::fs::create_dir_all(&config.data_dir).map_err(|source| PkiError::File {
-            operation: "create",
-            path: config.data_dir.clone(),
-            source,
-        })?;
-        let keys = TransportKeys::load_or_create(&config.data_dir.join(KEYS_FILE), platform.entropy.as_ref())?;
-        let transport = QuicTransport::listen(identity, config.listen, &keys)?;
-        Node::start_on(config, platform, transport).await
+    /// The box makes this crate compile Raft, at its own optimization level (ADR 97).
+    pub fn start_with(
+        config: NodeConfig,
+        identity: Identity,
+        platform: Platform,
+    ) -> BoxFuture<'static, Result<Node, NodeError>> {
+        Box::pin(async move {
+            std::fs::create_dir_all(&config.data_dir).map_err(|source| PkiError::File {
+                operation: "create",
+                path: config.data_dir.clone(),
+                source,
+            })?;
+            let keys = TransportKeys::load_or_create(&config.data_dir.join(KEYS_FILE), platform.entropy.as_ref())?;
+            let transport = QuicTransport::listen(identity, config.listen, &keys)?;
+            Node::start_on(config, platform, transport).await
+        })
     }
 
     /// Whether a peer has rejected this host as removed. A host that was down during its removal never receives that

@@ -14,6 +14,7 @@ use consensus::node::{Node, NodeConfig, NodeError, ReadError, Timers};
 use consensus::pki::Identity;
 use consensus::platform::Platform;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use hostd_api::Problem;
 use hostd_api::event::EventView;
 use hostd_api::problem::Code;
@@ -184,7 +185,17 @@ impl Member {
 
     /// Sends a command to the leader and retries across leader changes. Every command gets an idempotency key, the
     /// caller's or a generated one, so that a retry is safe even if the first attempt was committed.
-    pub async fn propose(
+    /// The box makes this crate compile it, instead of each caller (ADR 97).
+    pub fn propose(
+        &self,
+        actor: Actor,
+        idempotency: Option<IdempotencyKey>,
+        command: Command,
+    ) -> BoxFuture<'_, Result<Answer, Problem>> {
+        Box::pin(self.propose_with_retries(actor, idempotency, command))
+    }
+
+    async fn propose_with_retries(
         &self,
         actor: Actor,
         idempotency: Option<IdempotencyKey>,

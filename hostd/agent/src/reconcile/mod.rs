@@ -217,7 +217,7 @@ pub async fn spawn_on(
         going_down: going_down_rx,
         shutdown: shutdown.clone(),
     };
-    let task = tokio::sync::Mutex::new(Some(tasks::spawn_graceful("agent", &shutdown, reconciler.run(discovered))));
+    let task = tokio::sync::Mutex::new(Some(spawn_loop(reconciler, discovered)));
     Ok(AgentHandle {
         vms_dir,
         guests,
@@ -230,6 +230,12 @@ pub async fn spawn_on(
         shutdown,
         task,
     })
+}
+
+/// Not inlined in an `async fn`, because each crate that awaits it would compile the loop again (ADR 97).
+#[inline(never)]
+fn spawn_loop(reconciler: Reconciler, discovered: work::Discovered) -> JoinHandle<()> {
+    tasks::spawn_graceful("agent", &reconciler.shutdown.clone(), reconciler.run(discovered))
 }
 
 /// A snapshot of this host's guests.
