@@ -1,7 +1,7 @@
 # Two commands do everything on a fresh Debian machine with Rust and Node.js:
 #
 #   make demo   three emulated hosts form a cluster, run a Linux guest, lose their leader
-#   make test   the tests, with two lab scenarios
+#   make test   the tests of each commit
 #
 # Each target installs only the Debian packages that it needs (jepsen/lab/packages.txt), and leaves no service on.
 
@@ -28,7 +28,8 @@ VERSION := $(shell sed -n '/^\[workspace.package\]/,/^\[/ s/^version = "\(.*\)"/
 # The demo uses an installed package of this version. Set this to another directory, or to nothing for a build from source.
 DEMO_PROGRAMS = $(if $(filter $(VERSION),$(shell /usr/bin/hostd --version 2>/dev/null)),/usr/bin)
 SCENARIOS := package(lab) and test(/^scenarios::/)
-TESTS := all()
+# A nextest filter. `all()` includes the slow tests, which are otherwise left to the long suites.
+TESTS = $(shell .ci/suites filter)
 # The tests link to optimized libraries (ADR 32).
 NEXTEST := cargo nextest run --workspace --cargo-profile dev
 # Runs the phases of a target, each as soon as its prerequisites allow.
@@ -111,7 +112,7 @@ test-run: test-build test-packages $(BESIDE_BUILD)
 	@.ci/run-tests '$(TESTS)'
 
 test-fast: ## Tests that need no emulator
-	@$(MAKE) test TESTS='not ($(SCENARIOS))'
+	@$(MAKE) test TESTS='$(TESTS) and not ($(SCENARIOS))'
 
 root:
 	@[ -z "$(SUDO)" ] || { echo "the long suites create namespaces; run this target as root" >&2; exit 1; }

@@ -1,5 +1,6 @@
 """The table of long suites, and the choice of those that one CI run has time for."""
 
+import shlex
 import tomllib
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -14,6 +15,7 @@ class Suite:
     paths: list[str]
     needs: list[str] = field(default_factory=list)
     seconds: int | None = None
+    tests: str | None = None
 
     def is_affected_by(self, changed: list[str]) -> bool:
         return any(fnmatchcase(path, f"{prefix}*") for prefix in self.paths for path in changed)
@@ -22,6 +24,8 @@ class Suite:
 def parse(text: str) -> list[Suite]:
     suites = []
     for name, row in tomllib.loads(text).items():
+        if isinstance(row.get("tests"), str):
+            row.setdefault("command", f".ci/nextest {shlex.quote(row['tests'])}")
         try:
             suite = Suite(name=name, **row)
         except TypeError as error:
@@ -32,6 +36,11 @@ def parse(text: str) -> list[Suite]:
             raise ValueError(f"`seconds` of suite {name} must be a whole number")  # noqa: TRY004
         suites.append(suite)
     return suites
+
+
+def per_commit_filter(suites: list[Suite]) -> str:
+    """The nextest filter for the tests that are in no suite."""
+    return " and ".join(["all()", *(f"not ({' '.join(it.tests.split())})" for it in suites if it.tests)])
 
 
 def matching(suites: list[Suite], patterns: list[str]) -> list[Suite]:

@@ -144,6 +144,13 @@ class Runner(unittest.TestCase):
         ran = (self.root / "target/ran").read_text()
         self.assertEqual((ran[0], sorted(ran[1:])), (ran[1], list("abc")))
 
+    def test_the_tests_of_a_suite_run_there_and_not_for_each_commit(self):
+        self.write(".ci/nextest", '#!/bin/sh\nprintf %s "$1" >target/ran')
+        self.table(a="true", more="[slow]\ntests = 'test(/^a::/) or package(b)'\npaths = []")
+        self.assertEqual(self.suites("filter"), (0, "all() and not (test(/^a::/) or package(b))\n"))
+        self.assertEqual(self.suites("run", "slow")[0], 0)
+        self.assertEqual((self.root / "target/ran").read_text(), "test(/^a::/) or package(b)")
+
     def test_a_mistyped_name_or_field_is_an_error(self):
         self.table(a="true")
         self.assertIn("no suite is named b", self.suites("run", "a", "b")[1])

@@ -10,7 +10,7 @@ fn portal_browser_tests_pass() {
         assert!(binaries.join(binary).exists(), "{binary} is not built; run `make test`");
     }
     let test = Path::new(env!("CARGO_MANIFEST_DIR")).join("../portal/test");
-    // The suite `portal-long` runs the other files.
+    // The suites `portal-long` and `portal-other` run the other files.
     let tested =
         Command::new(test).arg(binaries).env("QUORATE_PORTAL_FILES", "short").output().expect("portal/test starts");
     let report = String::from_utf8_lossy(&tested.stdout);
