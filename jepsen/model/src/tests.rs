@@ -116,3 +116,14 @@ fn a_disk_that_is_being_adopted_gets_no_second_vm() {
     let rejection = site.coverage.borrow()["VmDefine"].last_rejection.clone().expect("the second VM is rejected");
     assert!(rejection.to_string().contains("is in progress"), "{rejection}");
 }
+
+#[test]
+fn a_stateless_pool_takes_no_vm_that_could_not_reach_its_template() {
+    let site = site();
+    let steps = "beta InProject 2521832952\nroot Storage.DomainAdd 435061769\nadmin Storage.DomainStock 834057547\n\
+        root Storage.TemplateCreate 2481602203\nsettle\nroot Storage.PoolSet 1102998266\n\
+        root Backup.RestoreLive 368153168\nroot Inventory.PoolVmAdd 3555935846";
+    assert!(script::run(&site, &script::parse(steps).unwrap()).is_ok());
+    let rejection = site.coverage.borrow()["Inventory.PoolVmAdd"].last_rejection.clone().expect("it is rejected");
+    assert!(rejection.to_string().contains("outside the VM's cluster"), "{rejection}");
+}

@@ -1,6 +1,7 @@
 //! Adds an existing VM to a pool, as when a pool moves here from another system.
 
 use super::context::{found, wrong_state};
+use super::storage::attach;
 use super::{Context, Decided, validate};
 use crate::event::{Event, PoolDefined, PoolMemberChanged};
 use crate::ids::VmId;
@@ -37,6 +38,7 @@ pub(super) fn add(
     if pool.stateless && !allows_reset {
         return Err(wrong_state(vm, reasons::POOL_VM_RESET_NOT_ALLOWED));
     }
+    attach::check_pool_reset(state, &pool, vm)?;
     let size = pool.size.max(state.members_of(name).count() as u32 + 1);
     if size > VmPool::MAX_SIZE {
         return Err(validate::invalid("size", reasons::pool_size_invalid(&VmPool::MAX_SIZE)));

@@ -11,7 +11,7 @@ use statemachine::state::{
     ClusterSettings, CpuModel, Created, ExitReason, GuestStatus, HostProcessor, MigrationPolicy, RunStrategy, Scope,
     StopMode, UserRole, VmMetadata,
 };
-use statemachine::storage::{Description, DomainPlace};
+use statemachine::storage::{Description, DomainPlace, DomainRecord};
 use statemachine::view::VmStatus;
 
 use crate::cluster::{Cluster, boot};
@@ -53,6 +53,20 @@ fn report_cpu(cluster: &mut Cluster, host: HostId, models: &[CpuModel]) {
     };
     let report = cluster.report(host);
     cluster.submit(Actor::Host(host), host, Command::ReportProcessor { report, processor }).unwrap();
+}
+
+#[test]
+fn a_vm_on_an_imported_local_domain_joins_the_cluster_of_its_host() {
+    let mut cluster = Cluster::of(2);
+    let (lab, host) = (create_cluster(&mut cluster, "lab"), cluster.host(1));
+    cluster.root(InventoryCommand::HostClusterSet { host, cluster: lab }.into()).unwrap();
+    let (domain, place) = (NAS, DomainPlace::Local { host, path: "/srv/local".to_owned() });
+    let add = StorageCommand::DomainAdd { domain, name: "local".to_owned(), place, secret: None, generation: 1 };
+    cluster.root(add.into()).unwrap();
+    let id = statemachine::VmId(uuid::Uuid::from_u128(5));
+    let items = vec![DomainRecord::Vm { id, name: "found".to_owned(), spec: Cluster::spec(1, 64).into() }];
+    cluster.root(StorageCommand::DomainStock { domain, items }.into()).unwrap();
+    assert_eq!(cluster.fold.state.vms.get(&id).unwrap().cluster, lab);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::rejection::EntityKind;
 use crate::state::{Disk, DiskFormat, State, Vm, VmSpec};
 use crate::storage::{
     Allocation, DISK_PREFIX, DiskContent, DiskId, DiskOwner, DomainId, DomainPhase, JobKind, JobStep, NewVolume,
-    Source, StepEffect, StoredDisk, disks_of, own_disks_of, places_of,
+    Source, StepEffect, StoredDisk, VmPool, disks_of, own_disks_of, places_of,
 };
 
 /// The suffix after the VM name in the name of the disk with its UEFI variables.
@@ -203,6 +203,12 @@ pub(in crate::decide) fn check_in_cluster(
     let Some(domain) = domains.find(|domain| domain.place.only_host().is_some_and(is_foreign)) else { return Ok(()) };
     let why = reasons::DOMAIN_OUTSIDE_CLUSTER;
     Err(state_error(EntityKind::Domain, &domain.name, why))
+}
+
+/// The reset of a stateless VM puts its disks on those of the pool's template.
+pub(in crate::decide) fn check_pool_reset(state: &State, pool: &VmPool, vm: &Vm) -> RuleResult {
+    let Some(template) = state.templates.get(&pool.template).filter(|_| pool.stateless) else { return Ok(()) };
+    check_in_cluster(state, vm.cluster, state.domains_under(own_disks_of(&template.spec)))
 }
 
 /// Checks that a guest may open these disks now.

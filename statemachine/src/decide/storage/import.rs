@@ -112,7 +112,11 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
             let is_usable = |id| owner.is_none_or(|project| state.project_may_use_cluster(project, id));
             let near = state.clusters.iter().filter(|(_, it)| it.data_center == data_center);
             let first = near.min_by_key(|(id, _)| !is_usable(**id));
-            let cluster = draft.context().cluster_or_default(first.map(|(id, _)| *id))?;
+            // A VM with data on a local domain can start only in the cluster of that domain's host.
+            let mut domains = [domain].into_iter().chain(state.domains_under(disks_of(&spec)));
+            let local = domains.find_map(|id| state.hosts.get(&state.domains.get(&id)?.place.only_host()?));
+            let cluster = local.map(|host| host.cluster).filter(|id| is_usable(*id)).or(first.map(|(id, _)| *id));
+            let cluster = draft.context().cluster_or_default(cluster)?;
             check_can_define(&draft.context(), vm, &spec)?;
             draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });
             generation::renew(draft, vm);

@@ -2,7 +2,7 @@
 
 use super::draft::{Draft, new_name, state_error};
 use super::job::{self, JobRequest};
-use super::{RuleResult, snapshot, template, tpm};
+use super::{RuleResult, attach, snapshot, template, tpm};
 use crate::command::{Actor, CloneSource, VmSpecChange};
 use crate::decide::context::found;
 use crate::decide::{references, validate, vm};
@@ -27,6 +27,10 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
     crate::decide::data_center::check_disks(&draft.state, cluster, None, &draft.template(pool.template)?.spec)?;
     if draft.state.pools.get(&name).is_none_or(|known| known.template != pool.template || known.size < pool.size) {
         references::check_template_disks(&draft.state, pool.template)?;
+    }
+    if draft.state.pools.get(&name).is_some_and(|known| known.template != pool.template) {
+        let mut members = draft.state.members_of(&name).filter_map(|(id, _)| draft.state.vms.get(&id));
+        members.try_for_each(|vm| attach::check_pool_reset(&draft.state, &pool, vm))?;
     }
     if pool.size > VmPool::MAX_SIZE || pool.prestarted > pool.size {
         return Err(validate::invalid("size", reasons::pool_size_invalid(&VmPool::MAX_SIZE)));
