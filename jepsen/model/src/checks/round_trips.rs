@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use statemachine::VmId;
-use statemachine::command::VmSpecChange;
+use statemachine::command::{Actor, VmSpecChange};
 use statemachine::decide::SiteRestore;
 use statemachine::state::{Created, Fingerprint, VmSpec};
 use statemachine::storage::{Description, DiskId, DomainId, Snapshot, SnapshotId, own_disks_of, places_of};
@@ -14,13 +14,14 @@ use crate::world::World;
 
 pub type Scenario = fn(&mut RoundTrip<'_>) -> Result<(), Abort>;
 
-pub const ALL: [(&str, Scenario); 6] = [
+pub const ALL: [(&str, Scenario); 7] = [
     ("RoundTrip.Preview", preview),
     ("RoundTrip.Snapshot", snapshot),
     ("RoundTrip.Backup", backup),
     ("RoundTrip.Move", move_disk),
     ("RoundTrip.Import", import),
     ("RoundTrip.SiteRestore", restore_site),
+    ("RoundTrip.PowerSaving", power_saving),
 ];
 
 pub enum Abort {
@@ -47,7 +48,7 @@ pub struct RoundTrip<'a> {
 }
 
 pub fn run(world: &World, name: &str, scenario: Scenario, seed: u64) -> Checked {
-    let draw = Draw::new(world, name, statemachine::command::Actor::Root(world.leader()), seed);
+    let draw = Draw::new(world, name, Actor::Root(world.leader()), seed);
     // The leader resets or deletes these VMs by itself.
     let state = world.state();
     let is_managed = |id| state.pool_members.contains(&id) || state.replicas.contains(&id) || state.is_drill_guest(id);
@@ -89,6 +90,11 @@ impl RoundTrip<'_> {
     /// Runs a command that must succeed, because it reverses an earlier one.
     fn reverse(&mut self, kind: &str, fields: Value) -> Checked {
         self.submit(kind, fields)?.map(drop).or_else(|why| Check::RoundTrip.fail(format!("{kind} fails: {why}")))
+    }
+
+    /// Sends a command as the leader, without waiting for what it orders.
+    fn send_as_leader(&mut self, kind: &str, fields: Value) -> Result<(), Abort> {
+        given(self.world.submit_as(Actor::Duty(self.world.leader()), kind, fields)?.ok()).map(drop)
     }
 
     fn snapshot_named(&self, name: &str) -> Result<SnapshotId, Abort> {
@@ -227,6 +233,37 @@ fn import(trip: &mut RoundTrip<'_>) -> Result<(), Abort> {
     trip.reverse("Storage.DomainStock", json!({"domain": domain, "items": items}))?;
     trip.reverse("Storage.DomainStock", json!({"domain": domain, "items": []}))?;
     trip.world.lost_disks = lost_disks;
+    trip.compare(&before, &[])
+}
+
+/// An idle host is powered off and on. Either it returns, or the power-off is reported as failed.
+fn power_saving(trip: &mut RoundTrip<'_>) -> Result<(), Abort> {
+    let (before, state) = (trip.observe(), trip.world.state().clone());
+    let idle = state.hosts.iter().filter(|(id, it)| **id != trip.world.leader() && it.usage.vms == 0);
+    let (host, cluster) = given(trip.draw.pick(idle).map(|(id, it)| (*id, it.cluster)))?;
+    trip.run("ClusterSchedule", json!({"cluster": cluster, "change": {"policy": "power_saving"}}))?;
+    trip.run("PowerSaving.Set", json!({"cluster": cluster, "power_off_idle_hosts": true, "hosts_in_reserve": 0}))?;
+    let options = json!({"ip": "idle.invalid"});
+    let device = json!({"name": "bmc", "agent": "fence_ipmilan", "options": options, "secrets": {}, "order": 1});
+    trip.run("FenceDeviceSet", json!({"host": host, "device": device}))?;
+    trip.send_as_leader("FenceDeviceCheck", json!({"host": host, "device": device, "power": "on"}))?;
+    trip.send_as_leader("PowerSaving.PowerOff", json!({"host": host}))?;
+    if trip.draw.flag() {
+        let since = given(trip.world.state().power_saving_hosts.get(&host))?.since;
+        trip.send_as_leader("PowerSaving.Fail", json!({"host": host, "since": since, "action": "off"}))?;
+        return trip.compare(&before, &[]);
+    }
+    trip.world.settle()?;
+    trip.send_as_leader("HostSuspect", json!({"host": host}))?;
+    trip.send_as_leader("PowerSaving.PowerOn", json!({"host": host, "reason": "reserve"}))?;
+    trip.world.settle()?;
+    trip.send_as_leader("HostRecover", json!({"host": host}))?;
+    let report = given(crate::background::reboot_report(&trip.world, host))?;
+    given(trip.world.submit_as(Actor::Host(host), "ReportHost", report)?.ok())?;
+    trip.send_as_leader("PowerSaving.Activate", json!({"host": host}))?;
+    if !trip.world.state().takes_guests(host) {
+        return Ok(Check::RoundTrip.fail(format!("host {host} takes no guests after its return"))?);
+    }
     trip.compare(&before, &[])
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use statemachine::VmId;
-use statemachine::command::{AffinityGroupChange, VmMetadataChange, VmSpecChange};
+use statemachine::command::{Actor, AffinityGroupChange, VmMetadataChange, VmSpecChange};
 use statemachine::state::{Desired, GuestFacts, MigrationProgress, StopMode, Vm, VmSpec, bound_volumes};
 use statemachine::storage::DiskContent;
 
@@ -115,6 +115,7 @@ fn paths_report(draw: &Draw<'_>) -> Option<Value> {
     let id = draw.vm_where(|_, vm| vm.permit.is_some() && has_writable_path(vm))?;
     let vm = draw.state.vms.get(&id)?;
     let (permit, path) = (vm.permit?, bound_volumes(&vm.spec).next()?.place());
+    draw.send_as(Actor::Host(permit.host));
     let file = json!({"location": {"device": {"id": draw.name("wwid")}}, "content": null});
     Some(json!({"host": permit.host, "vm": id, "epoch": permit.epoch, "files": {path: file}}))
 }
