@@ -62,10 +62,10 @@ fn a_vm_on_an_imported_local_domain_joins_the_cluster_of_its_host() {
     cluster.root(InventoryCommand::HostClusterSet { host, cluster: lab }.into()).unwrap();
     let (domain, place) = (NAS, DomainPlace::Local { host, path: "/srv/local".to_owned() });
     let add = StorageCommand::DomainAdd { domain, name: "local".to_owned(), place, secret: None, generation: 1 };
-    cluster.root(add.into()).unwrap();
+    cluster.submit(Actor::Root(host), host, add.into()).unwrap();
     let id = statemachine::VmId(uuid::Uuid::from_u128(5));
     let items = vec![DomainRecord::Vm { id, name: "found".to_owned(), spec: Cluster::spec(1, 64).into() }];
-    cluster.root(StorageCommand::DomainStock { domain, items }.into()).unwrap();
+    cluster.submit(Actor::Root(host), host, StorageCommand::DomainStock { domain, items }.into()).unwrap();
     assert_eq!(cluster.fold.state.vms.get(&id).unwrap().cluster, lab);
 }
 
