@@ -117,20 +117,37 @@ def requests(pack: Path) -> list[tuple[str, str, str | None]]:
     return found
 
 
+def send(
+    connection: http.client.HTTPSConnection, method: str, path: str, body: str | None, token: str
+) -> http.client.HTTPResponse:
+    def attempt() -> http.client.HTTPResponse:
+        connection.request(method, path, body, {"Authorization": f"Bearer {token}"})
+        return connection.getresponse()
+
+    try:
+        return attempt()
+    except (ConnectionError, ssl.SSLEOFError):
+        # hostd may close the connection after a denied write, whose body it has not read.
+        connection.close()
+        return attempt()
+
+
 def outcomes(pack: Path, tokens: dict[str, str]) -> dict[str, str]:
     tls = ssl.create_default_context(cafile=SITE / "h1/data/identity/ca.pem")
     connection = http.client.HTTPSConnection("192.0.2.11", 7443, timeout=60, context=tls)
     found = {}
     for (user, token), (method, path, body) in itertools.product(tokens.items(), requests(pack)):
-        connection.request(method, path, body, {"Authorization": f"Bearer {token}"})
-        response = connection.getresponse()
+        response = send(connection, method, path, body, token)
         if response.status in (401, 429):
             sys.exit(f"{user}: {method} {path} did not reach its permission check: {response.read()!r}")
         outcome = {403: "denied", 404: "hidden"}.get(response.status, "permitted")
         if (method, response.status) == ("GET", 200) and path.removeprefix("/v1/") in LISTS:
             outcome = " ".join(sorted(it["name"] for it in json.load(response)["items"]))
-        # A stream has no end, and hostd does not read the body of a denied write.
-        connection.close()
+        # A stream has no end. Other connections are kept, because a handshake costs more than a request.
+        if response.length is None:
+            connection.close()
+        else:
+            response.read()
         found[f"{user}: {method} {path} {body or ''}"] = outcome
     return found
 
