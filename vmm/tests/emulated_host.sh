@@ -11,7 +11,7 @@ set -euo pipefail
 packages=$(realpath "$1") program=$(realpath "$2")
 shift 2
 # Where the program looks for it.
-vmm=$(dirname "$(dirname "$program")")/vmm
+vmm=${program%/build/*}/vmm
 host=$(mktemp -d)
 trap 'rm -rf "$host"' EXIT
 mkdir -p "$host"/root/{bin,proc,dev,sys,tmp,modules,usr/lib}
