@@ -69,8 +69,8 @@ package: bundle ## The .deb and the .rpm for hosts, with apt and dnf metadata, i
 	hostd/packaging/repository target/package
 
 demo: ## Run a failover demo on three emulated hosts
-	@echo "demo: $(if $(DEMO_PROGRAMS),using the programs in $(DEMO_PROGRAMS); only the lab is compiled,on two slow cores the first run compiles for about 25 minutes)."
-	@echo "demo: the emulated hosts then run for about 7 minutes. A later run takes only those."
+	@echo "demo: $(if $(DEMO_PROGRAMS),using the programs in $(DEMO_PROGRAMS); only the lab is compiled,on two cores the first run compiles for about 14 minutes)."
+	@echo "demo: the emulated hosts then run for about 4 minutes. A later run takes only those."
 	@DRY_RUN=1 $(SETUP) build demo
 	@$(SUDO) true # Any password prompt comes before the compiler's output.
 	@$(SETUP) build
