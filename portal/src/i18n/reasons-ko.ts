@@ -1390,6 +1390,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "vm-not-running": "실행 중인 가상 머신에서만 가능합니다{-operation}; `quorate vm start {vm}`",
   "vm-powering-down": "종료 중입니다. 꺼진 뒤에 시작하십시오",
   "vm-resuming": "재개하는 중입니다. 실행될 때까지 기다리십시오",
+  "vm-shutting-down": "종료 중입니다. 꺼지거나 종료 시간이 초과될 때까지 기다리거나 전원을 끄십시오. `quorate vm stop {vm} --power-off`",
   "vm-suspended":
     "일시 중단된 상태입니다. 재개하려면: `quorate vm start {vm}`, 저장된 메모리를 삭제하려면: `quorate vm stop {vm} --power-off`",
   "vm-suspended-elsewhere": "{host} 호스트에서 일시 중단되었으며 해당 호스트에서만 재개할 수 있습니다",

@@ -175,8 +175,17 @@ pub(super) fn migration_in_progress(vm: &Vm) -> Rejection {
     wrong_state(vm, reasons::vm_migrating(&vm.name))
 }
 
+/// Such a VM cannot be started either, which is the next step for one that is down.
+pub(super) fn check_not_shutting_down(vm: &Vm) -> Result<(), Rejection> {
+    match vm.permit.is_some() && vm.desired == Desired::Stopped(crate::state::StopMode::Shutdown) {
+        true => Err(wrong_state(vm, reasons::vm_shutting_down(&vm.name))),
+        false => Ok(()),
+    }
+}
+
 /// The permit of a VM that is running and not being stopped. `operation` completes the error message.
 pub(super) fn running(vm: &Vm, operation: &str) -> Result<Permit, Rejection> {
+    check_not_shutting_down(vm)?;
     let why = || reasons::vm_not_running(&operation, &vm.name);
     vm.permit.filter(|_| vm.desired == Desired::Running).ok_or_else(|| wrong_state(vm, why()))
 }

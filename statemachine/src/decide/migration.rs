@@ -35,6 +35,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
     if let Some(host) = pinned {
         context.host(host)?;
     }
+    super::context::check_not_shutting_down(known)?;
     let Some(permit) = known.permit.filter(|_| known.desired == Desired::Running) else {
         let why = reasons::migration_vm_not_running(&known.name);
         return Err(wrong_state(known, why));

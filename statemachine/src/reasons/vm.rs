@@ -166,6 +166,8 @@ reasons! {
     vm_migrating(vm: Word) = "it is migrating; wait, or run `quorate vm cancel-migration {vm}`";
     VM_NOT_MIGRATING = "it is not migrating, or the migration has already completed";
     vm_not_running(operation: Text, vm: Word) = "only a running VM can be {operation}; run `quorate vm start {vm}`";
+    vm_shutting_down(vm: Word) =
+        "it is shutting down; wait until it is down or the shutdown times out, or run `quorate vm stop {vm} --power-off`";
     VM_POWERING_DOWN = "it is powering down; start it when it is down";
     VM_RESUMING = "it is resuming; wait until it is up";
     vm_suspended(vm: Word) =

@@ -70,6 +70,19 @@ fn a_vm_on_an_imported_local_domain_joins_the_cluster_of_its_host() {
 }
 
 #[test]
+fn a_vm_that_is_shutting_down_is_not_advised_to_start() {
+    let mut cluster = Cluster::of(2);
+    cluster.root(define_diskless("web", DEFAULT)).unwrap();
+    cluster.start("web").unwrap();
+    report_up(&mut cluster, "web");
+    let vm = cluster.vm("web");
+    cluster.root(Command::VmStop { vm, mode: StopMode::Shutdown }).unwrap();
+    for command in [Command::VmMigrate { vm, host: None }, Command::VmSuspend { vm }, Command::VmReset { vm }] {
+        assert_rejected(&mut cluster, command, "it is shutting down");
+    }
+}
+
+#[test]
 fn a_vm_runs_only_on_the_hosts_of_its_cluster() {
     let mut cluster = Cluster::of(3);
     let (lab, host) = (create_cluster(&mut cluster, "lab"), cluster.host(2));
