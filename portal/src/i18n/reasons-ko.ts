@@ -745,6 +745,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "overwrite-not-waiting": "데이터를 기다리는 덮어쓰기 작업이 아니거나 쓰기가 진행 중입니다; `quorate job list`",
   "path-bound-to-host":
     "{path} 파일은 가상 머신이 {host} 호스트에서 마지막으로 사용한 파일이 아닙니다. 해당 호스트를 사용하거나 이 파일에 다시 바인딩하십시오. `quorate vm rebind {vm} --host {own}`",
+  "path-missing-on-host": "{host} 호스트에 {path} 파일이 없습니다. 먼저 그곳으로 복사하십시오",
   "path-not-allowed": "{file}: 이 호스트에서 허용된 경로가 아님",
   "path-writer-unknown":
     "가상 머신의 마지막 시작이 실패하여 데이터가 {host} 호스트의 {path} 파일에 있을 수 있습니다. 오래된 파일의 이름을 바꾸거나 이 파일에 다시 바인딩하십시오. `quorate vm rebind {vm} --host {own}`",

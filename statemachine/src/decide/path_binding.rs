@@ -8,7 +8,7 @@ use crate::event::{VmPathsRebound, VmPathsRecorded};
 use crate::ids::{Epoch, HostId, VmId};
 use crate::reasons;
 use crate::rejection::Rejection;
-use crate::state::{FileIdentity, PathBinding, bound_volumes};
+use crate::state::{FileIdentity, PathBinding, bound_volumes, read_only_volumes};
 
 const DIGEST_BYTES_MAX: usize = 64;
 
@@ -56,7 +56,9 @@ pub(super) fn rebind(context: &Context<'_>, vm: VmId, host: HostId) -> Result<De
     if context.state.suspensions.contains(&vm) {
         return Err(wrong_state(known, reasons::vm_suspended(&known.name)));
     }
-    if bound_volumes(&known.spec).next().is_none() {
+    let bindings = context.state.path_bindings_of(vm);
+    let was_written = read_only_volumes(&known.spec).any(|volume| bindings.contains_key(&volume.place()));
+    if bound_volumes(&known.spec).next().is_none() && !was_written {
         return Err(wrong_state(known, reasons::VM_WITHOUT_WRITABLE_PATHS));
     }
     Ok(Decided::one(VmPathsRebound { vm, host }))

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use crate::event;
 use crate::ids::{HostId, VmId};
-use crate::state::{PathBinding, State, bound_volumes};
+use crate::state::{PathBinding, State, Volume, bound_volumes, read_only_volumes};
+
+/// A VM with more bindings loses those of its former paths.
+const BINDINGS_MAX: usize = 1024;
 
 /// Stores the bindings that follow from the VM's last host, before a failed start on another host replaces its last
 /// exit. An empty entry records that no path has been written.
@@ -21,14 +24,21 @@ pub(super) fn recorded(state: &mut State, e: &event::VmPathsRecorded) {
     for (path, file) in &e.files {
         bindings.insert(path.clone(), PathBinding::new(e.host, Some(file.clone())));
     }
-    bindings.retain(|path, _| paths.contains(path));
+    // A disk that is removed for a rescue boot must still be bound when it returns.
+    if bindings.len() > BINDINGS_MAX {
+        bindings.retain(|path, _| paths.contains(path));
+    }
     state.path_bindings.insert(e.vm, bindings);
 }
 
 pub(super) fn rebound(state: &mut State, e: &event::VmPathsRebound) {
     let Some(vm) = state.vms.get(&e.vm) else { return };
     let binding = PathBinding::new(e.host, None);
-    let bindings = bound_volumes(&vm.spec).map(|volume| (volume.place(), binding.clone())).collect();
+    let mut bindings = state.path_bindings_of(e.vm);
+    let is_bound = |volume: &Volume<'_>| bindings.contains_key(&volume.place());
+    let volumes = bound_volumes(&vm.spec).chain(read_only_volumes(&vm.spec).filter(is_bound));
+    let paths: Vec<String> = volumes.map(|volume| volume.place()).collect();
+    bindings.extend(paths.into_iter().map(|path| (path, binding.clone())));
     state.path_bindings.insert(e.vm, bindings);
 }
 

@@ -11,6 +11,7 @@ reasons! {
     path_bound_to_host(path: Text, host: Word, vm: Word, own: Word) =
         "{path} is not the file that the VM last used on host {host}; use that host, or accept this file with \
          `quorate vm rebind {vm} --host {own}`";
+    path_missing_on_host(path: Text, host: Word) = "host {host} has no file {path}; copy it there first";
     path_writer_unknown(path: Text, host: Word, vm: Word, own: Word) =
         "the VM's last start failed, so its data may be in {path} on host {host}; rename the outdated file, or accept \
          this one with `quorate vm rebind {vm} --host {own}`";

@@ -137,6 +137,11 @@ pub fn bound_volumes(spec: &VmSpec) -> impl Iterator<Item = Volume<'_>> {
     disks.chain(variables.map(|path| Volume { path, read_only: false, shareable: false })).filter(is_host_path)
 }
 
+/// The host paths of read-only disks. They have a binding only if the guest has written them before.
+pub fn read_only_volumes(spec: &VmSpec) -> impl Iterator<Item = Volume<'_>> {
+    spec.disks.iter().filter(|disk| disk.read_only).flat_map(|disk| disk.volumes()).filter(is_host_path)
+}
+
 impl Vm {
     /// The host on which the guest is up, or else that of its last exit if the guest ran there.
     fn last_host(&self) -> Option<HostId> {

@@ -96,3 +96,30 @@ fn with_kvm_a_migration_compares_hot_plugged_and_read_only_files() {
     n1.ok("vm stop w --power-off --wait");
     n1.rejects("vm start w --host n1 --wait", "data is not the file that the VM last used on host n2");
 }
+
+#[test]
+fn with_kvm_a_binding_outlasts_a_rescue_boot_and_a_rebind_needs_the_file() {
+    let dir = TestDir::new();
+    let [n1, n2] = hosts(&dir, ["one", "two"]);
+    dir.sh("cp writer.raw one/rescue.raw");
+    let set_disks = |disks: &str| {
+        n1.ok(&format!("vm set w {disks}"));
+        n2.catch_up();
+    };
+    n1.ok(&format!("vm create w --disk id=root,path=~/images/w.raw {GUEST}"));
+    n1.ok("vm start w --host n1 --wait");
+    until("the guest has written its disk", || boots(&dir, "one") == 1);
+    n1.ok("vm stop w --power-off --wait");
+    set_disks("--disk id=root,path=~/images/rescue.raw");
+    n1.ok("vm start w --host n1 --wait");
+    n1.ok("vm stop w --power-off --wait");
+    n1.rejects("vm rebind w --host n2", "host n2 has no file");
+
+    for options in ["", ",ro"] {
+        set_disks(&format!("--disk id=root,path=~/images/w.raw{options}"));
+        n1.rejects("vm start w --host n2 --wait", "w.raw is not the file that the VM last used on host n1");
+    }
+    assert_eq!(boots(&dir, "two"), 0);
+    n1.ok("vm rebind w --host n2");
+    n1.ok("vm start w --host n2 --wait");
+}

@@ -27,6 +27,7 @@ use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::auth::Right;
 use crate::cluster::Cluster;
 use crate::preflight;
+use crate::reconcile::path_binding;
 use crate::work_limit::WorkLimit;
 
 /// Each sends preflight requests, which share their connections with heartbeats.
@@ -202,7 +203,14 @@ pub async fn cancel_migration(writer: &Writer, name: &str) -> Result<WriteRespon
 pub async fn rebind(writer: &Writer, name: &str, host: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     let host = writer.host(host).await?;
-    writer.write(Command::VmRebind { vm, host }).await
+    let command = Command::VmRebind { vm, host };
+    // The dry run authorizes the caller before the host reveals which files it has.
+    Writer { dry_run: true, ..writer.clone() }.write(command.clone()).await?;
+    let node = writer.host.member.node().clone();
+    let checked = tokio::task::spawn_blocking(move || path_binding::require_disks_on(&node, vm, host)).await;
+    let checked = checked.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    checked.map_err(|why| Problem::from(&statemachine::Rejection::VmState { name: name.to_owned(), why }))?;
+    writer.write(command).await
 }
 
 pub async fn suspend(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use statemachine::ids::{HostId, VmId};
 use statemachine::state::{
-    FileIdentity, FileLocation, Liveness, PathBinding, VmSpec, Volume, bound_volumes, is_host_path,
+    FileIdentity, FileLocation, Liveness, PathBinding, VmSpec, Volume, bound_volumes, is_host_path, read_only_volumes,
 };
 use statemachine::{Fold, reasons};
 
@@ -39,6 +39,19 @@ fn use_of(volume: &Volume<'_>) -> FileUse {
     if volume.read_only { QUICK_READ } else { FileUse::Write }
 }
 
+/// Before a rebind, which would otherwise leave a path open to every host. Blocks like a [`PathCheck`].
+pub fn require_disks_on(cluster: &dyn Cluster, vm: VmId, host: HostId) -> Result<(), String> {
+    let check = PathCheck::new(cluster, &[], vm);
+    let disks = check.fold.state.vms.get(&vm).into_iter().flat_map(|vm| &vm.spec.disks);
+    for volume in disks.flat_map(|disk| disk.volumes()).filter(is_host_path) {
+        let found = check.peer(host).and_then(|peer| peer.identify(volume.path, use_of(&volume)));
+        if found.map_err(|why| check.not_compared(&volume, host, &why))?.is_none() {
+            return Err(reasons::path_missing_on_host(&volume.path, &check.host_name(host)));
+        }
+    }
+    Ok(())
+}
+
 /// Compares this host's files with those that a guest has used. The checks block on storage and on other hosts, and
 /// need the context of the runtime. An error is the complete reason for the user.
 pub(crate) struct PathCheck<'a> {
@@ -61,7 +74,7 @@ impl<'a> PathCheck<'a> {
     /// Before a start, a hot plug or an adoption. The bound host may have replaced its own files.
     pub fn before_open(&self, spec: &VmSpec) -> Result<(), String> {
         let (bindings, own) = (self.fold.state.path_bindings_of(self.vm), self.cluster.host());
-        for volume in bound_volumes(spec) {
+        for volume in bound_volumes(spec).chain(read_only_volumes(spec)) {
             let Some(binding) = bindings.get(&volume.place()) else { continue };
             if binding.host.is_none() && is_on_network_storage(Path::new(volume.path)) {
                 continue;
