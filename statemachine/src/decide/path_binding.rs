@@ -8,7 +8,7 @@ use crate::event::{VmPathsRebound, VmPathsRecorded};
 use crate::ids::{Epoch, HostId, VmId};
 use crate::reasons;
 use crate::rejection::Rejection;
-use crate::state::{FileIdentity, PathBinding, bound_volumes, read_only_volumes};
+use crate::state::{FileIdentity, bound_volumes, read_only_volumes};
 
 const DIGEST_BYTES_MAX: usize = 64;
 
@@ -22,11 +22,11 @@ pub(super) fn record(
     files: &BTreeMap<String, FileIdentity>,
 ) -> Result<Decided, Rejection> {
     let (known, bindings) = (context.vm(vm)?, context.state.path_bindings_of(vm));
-    let is_current = match epoch {
-        Some(epoch) => known.permit.is_some_and(|permit| permit.host == host && permit.epoch == epoch),
-        None => files.keys().all(|path| bindings.get(path) == Some(&PathBinding::new(host, None))),
+    let is_current = epoch.is_none_or(|epoch| known.permit.is_some_and(|it| it.host == host && it.epoch == epoch));
+    let paths: BTreeSet<_> = match epoch {
+        Some(_) => context.state.specs_of(&vm, known).flat_map(bound_volumes).map(|it| it.place()).collect(),
+        None => context.state.unidentified_volumes(vm, host).iter().map(|it| it.place()).collect(),
     };
-    let paths: BTreeSet<_> = context.state.specs_of(&vm, known).flat_map(bound_volumes).map(|it| it.place()).collect();
     if !is_current || !files.keys().all(|path| paths.contains(path)) {
         return Err(Rejection::StaleReport);
     }

@@ -164,6 +164,23 @@ impl State {
         paths.map(|path| (path, PathBinding { host: vm.last_host(), identity: None })).collect()
     }
 
+    /// The volumes that are bound to `host`, and whose file it has yet to report. A disk that has become read-only
+    /// needs its content recorded, so that an equal copy is accepted after the loss of that host.
+    pub fn unidentified_volumes(&self, id: VmId, host: HostId) -> Vec<Volume<'_>> {
+        let Some(vm) = self.vms.get(&id) else { return Vec::new() };
+        let bindings = self.path_bindings_of(id);
+        let identity = |volume: &Volume<'_>| {
+            bindings.get(&volume.place()).filter(|it| it.host == Some(host)).map(|it| it.identity.as_ref())
+        };
+        let bound: Vec<_> = self.specs_of(&id, vm).flat_map(bound_volumes).collect();
+        let lacks_content = |volume: &Volume<'_>| {
+            identity(volume).is_some_and(|file| file.is_none_or(|file| file.content.is_none()))
+                && bound.iter().all(|other| other.place() != volume.place())
+        };
+        let read_only: Vec<_> = read_only_volumes(&vm.spec).filter(lacks_content).collect();
+        bound.into_iter().filter(|volume| identity(volume) == Some(None)).chain(read_only).collect()
+    }
+
     /// The hosts whose file may have the guest's data.
     pub fn possible_writers(&self, vm: VmId, binding: &PathBinding) -> Vec<HostId> {
         if let Some(host) = binding.host {

@@ -123,3 +123,45 @@ fn with_kvm_a_binding_outlasts_a_rescue_boot_and_a_rebind_needs_the_file() {
     n1.ok("vm rebind w --host n2");
     n1.ok("vm start w --host n2 --wait");
 }
+
+#[test]
+fn with_kvm_a_disk_that_has_become_read_only_starts_from_an_equal_copy_without_its_writer() {
+    let dir = TestDir::new();
+    let [n1, n2, mut n3] = hosts(&dir, ["stale", "equal", "written"]);
+    until("three hosts vote", || n1.json("status")["member"]["voters"].as_array().unwrap().len() == 3);
+    n1.ok(&format!("vm create w --disk id=root,path=~/images/w.raw {GUEST}"));
+    n1.ok("vm start w --host n3 --wait");
+    until("the guest has written its disk", || boots(&dir, "written") == 1);
+    n1.ok("vm stop w --power-off --wait");
+    dir.sh("cp written/w.raw equal");
+    n1.ok("vm set w --disk id=root,path=~/images/w.raw,ro");
+    let records = || n1.ok("-o json events --kind VmPathsRecorded --from oldest").lines().count();
+    until("the writer has recorded the content", || records() == 2);
+    n2.catch_up();
+    n3.kill();
+    n1.rejects("vm start w --host n1 --wait", "is not the file that the VM last used on host n3");
+    n1.ok("vm start w --host n2 --wait");
+
+    // Equal samples are not enough for a guest that writes.
+    n1.ok("vm stop w --power-off --wait");
+    n1.ok("vm set w --disk id=root,path=~/images/w.raw");
+    n1.rejects("vm start w --host n2 --wait", "is not the file that the VM last used on host n3");
+}
+
+#[test]
+fn with_kvm_a_repeated_rebind_returns_its_first_response_after_the_vm_has_started() {
+    let dir = TestDir::new();
+    let [n1] = hosts(&dir, ["one"]);
+    n1.ok(&format!("vm create w --disk id=root,path=~/images/w.raw {GUEST}"));
+    let rebind = || {
+        dir.sh(
+            "curl -sS --unix-socket n1/run/hostd.sock -H 'idempotency-key: once' -H 'content-type: application/json' \
+            -d '{\"host\":\"n1\"}' http://hostd/v1/vms/w/rebind >response",
+        );
+        fs::read_to_string(dir.path("response")).unwrap()
+    };
+    let first = rebind();
+    assert!(first.contains("\"seq\""), "{first}");
+    n1.ok("vm start w --wait");
+    assert_eq!(rebind(), first);
+}

@@ -94,13 +94,18 @@ impl Writer {
         current_fold(&self.host, self.caught_up).await
     }
 
+    /// Whether an earlier attempt of this request has been committed.
+    pub(super) fn is_retry(&self, state: &State) -> bool {
+        self.key.as_ref().is_some_and(|key| state.remembered.contains(&RememberedKey::of(&self.actor(), key)))
+    }
+
     /// Rejects a write by ID if the client has taken the ID from an outdated name. `header` is the value of
     /// [`hostd_api::EXPECTED_NAMES_HEADER`].
     pub async fn check_expected_names(&self, header: &str) -> Result<(), Problem> {
         let fold = self.current_fold().await?;
         let state = &fold.state;
         // The first attempt of this request may have renamed the object.
-        if self.key.as_ref().is_some_and(|key| state.remembered.contains(&RememberedKey::of(&self.actor(), key))) {
+        if self.is_retry(state) {
             return Ok(());
         }
         for entry in header.split(',') {

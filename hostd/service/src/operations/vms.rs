@@ -204,6 +204,9 @@ pub async fn rebind(writer: &Writer, name: &str, host: &str) -> Result<WriteResp
     let vm = writer.vm(name).await?;
     let host = writer.host(host).await?;
     let command = Command::VmRebind { vm, host };
+    if writer.is_retry(&writer.current_fold().await?.state) {
+        return writer.write(command).await;
+    }
     // The dry run authorizes the caller before the host reveals which files it has.
     Writer { dry_run: true, ..writer.clone() }.write(command.clone()).await?;
     let node = writer.host.member.node().clone();

@@ -71,7 +71,7 @@ pub(crate) fn record(
 }
 
 /// Identifies the files of paths that are bound to this host without an identity: after an upgrade from release 0.4,
-/// and after `vm rebind`.
+/// after `vm rebind`, and after a disk has become read-only.
 pub(crate) fn task(cluster: Arc<dyn Cluster>, allowed: Vec<PathBuf>) -> Task {
     let folds = cluster.watch_fold();
     Task::new("path-bindings", CHECK_INTERVAL, (cluster, allowed), |(cluster, allowed)| {
@@ -106,11 +106,9 @@ fn unidentified(state: &State, host: HostId) -> Vec<(VmId, BTreeMap<String, File
         return Vec::new();
     }
     let mut due = Vec::new();
-    for (id, vm) in state.vms.iter() {
-        let bindings = state.path_bindings_of(*id);
-        let paths = state.specs_of(id, vm).flat_map(bound_volumes).map(|volume| (volume.place(), use_of(&volume)));
-        let paths: BTreeMap<_, _> =
-            paths.filter(|(path, _)| bindings.get(path) == Some(&PathBinding::new(host, None))).collect();
+    for (id, _) in state.vms.iter() {
+        let volumes = state.unidentified_volumes(*id, host);
+        let paths: BTreeMap<_, _> = volumes.iter().map(|volume| (volume.place(), use_of(volume))).collect();
         due.extend((!paths.is_empty()).then_some((*id, paths)));
     }
     due
