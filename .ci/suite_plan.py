@@ -2,7 +2,7 @@
 
 import shlex
 import tomllib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
 
 
@@ -16,6 +16,11 @@ class Suite:
     needs: list[str] = field(default_factory=list)
     seconds: int | None = None
     tests: str | None = None
+    full: str | None = None
+    is_in_every_run: bool = False
+
+    def in_full(self) -> "Suite":
+        return replace(self, command=self.full, seconds=None) if self.full else self
 
     def is_affected_by(self, changed: list[str]) -> bool:
         return any(fnmatchcase(path, f"{prefix}*") for prefix in self.paths for path in changed)

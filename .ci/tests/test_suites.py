@@ -34,7 +34,7 @@ class Table(unittest.TestCase):
         expected += [f"build-release {it.parent.name}" for it in ROOT.glob("jepsen/compat/*/answers")]
         targets = re.findall(r"^([a-z]+-(?:model|sim)):", (ROOT / "Makefile").read_text(), re.MULTILINE)
         expected += [f"make {it}" for it in [*targets, "package", "semver", "test-ovirt", "fuzz "]]
-        self.assertEqual([it for it in expected if not any(it in suite.command for suite in SUITES)], [])
+        self.assertEqual([it for it in expected if not any(it in f"{suite.command} {suite.full}" for suite in SUITES)], [])
 
     def test_every_path_and_capability_exists(self):
         capabilities = runpy.run_path(str(ROOT / ".config/test-filter"))["requirements"]()
@@ -143,6 +143,18 @@ class Runner(unittest.TestCase):
         self.assertEqual([self.suites("rotate")[0] for _ in range(3)], [0, 0, 0])
         ran = (self.root / "target/ran").read_text()
         self.assertEqual((ran[0], sorted(ran[1:])), (ran[1], list("abc")))
+
+    def test_only_a_release_runs_a_suite_in_full(self):
+        self.table(a="printf s >>target/ran", more="full = 'printf f >>target/ran'\nseconds = 1")
+        for arguments in (["rotate"], ["run"], ["run"], ["run", "--short"]):
+            self.assertEqual(self.suites(*arguments)[0], 0)
+        self.assertEqual((self.root / "target/ran").read_text(), "sfs")
+
+    def test_the_rotation_leaves_out_a_suite_that_every_run_has(self):
+        self.table(a="false", more="is_in_every_run = true\nseconds = 1")
+        code, output = self.suites("rotate")
+        self.assertEqual(code, 0, output)
+        self.assertIn("rotation of 0 suites", output)
 
     def test_the_tests_of_a_suite_run_there_and_not_for_each_commit(self):
         self.write(".ci/nextest", '#!/bin/sh\nprintf %s "$1" >target/ran')
