@@ -1,6 +1,7 @@
 //! Whether the key of a storage domain would survive the loss of any one host (ADR 92).
 
 use super::DomainId;
+use crate::backup::{Repository, RepositoryLocation};
 use crate::ids::HostId;
 use crate::reasons;
 use crate::state::{Host, Liveness, Site, State};
@@ -59,7 +60,12 @@ impl State {
             return self.domain_keys.contains(&domain);
         }
         let recovered_at = self.site.as_ref().map(|site| site.recovered_at).unwrap_or_default();
-        let mut readable = self.repositories.iter().filter(|(_, it)| it.site_backup && it.key_confirmed);
+        // On a site of one host, a directory may be on the very disk that has the key.
+        let has_second_host = self.hosts.values().filter(|host| !host.is_witness()).nth(1).is_some();
+        let is_apart =
+            |it: &Repository| has_second_host || !matches!(it.location, RepositoryLocation::Directory { .. });
+        let mut readable =
+            self.repositories.iter().filter(|(_, it)| it.site_backup && it.key_confirmed && is_apart(it));
         readable.any(|(name, _)| {
             let status = self.site_backups.get(name);
             status.is_some_and(|it| it.stored_ms.is_some() && it.stored >= recovered_at && it.error.is_none())

@@ -1,6 +1,6 @@
 //! Nothing is encrypted under a key that only one host has.
 
-use statemachine::backup::Repository;
+use statemachine::backup::{Repository, RepositoryLocation};
 use statemachine::command::{
     Actor, BackupCommand, CloneSource, Command, RepositoryChange, SiteBackupCommand, StorageCommand, StorageReport,
 };
@@ -102,7 +102,8 @@ fn the_copy_of_a_former_leader_counts() {
 #[test]
 fn a_site_backup_counts_only_if_it_is_readable_and_newer_than_the_last_recovery() {
     let mut site = site();
-    let definition = Repository { key_confirmed: false, ..repository("/backup") };
+    let location = RepositoryLocation::Nfs { export: "nas:/backup".to_owned(), version: None };
+    let definition = Repository { key_confirmed: false, location, ..repository("/backup") };
     site.set_up(BackupCommand::RepositoryAdd { name: "vault".to_owned(), definition }.into());
     site_backup(&mut site, None);
     assert!(!site.state().has_key_copy(SAN));
@@ -119,6 +120,18 @@ fn a_site_backup_counts_only_if_it_is_readable_and_newer_than_the_last_recovery(
     assert!(site.state().is_key_at_risk(SAN));
     site_backup(&mut site, None);
     assert!(!site.state().is_key_at_risk(SAN));
+}
+
+#[test]
+fn a_site_backup_in_a_directory_of_the_only_host_does_not_count() {
+    let mut site = site();
+    site.set_up(BackupCommand::RepositoryAdd { name: "vault".to_owned(), definition: repository("/backup") }.into());
+    site_backup(&mut site, None);
+    site.set_up(blank_disk("secret", MIB, SAN));
+    site.cluster.duty(Command::SiteRecover { generation: 1, ca: Fingerprint([9; 32]) }).unwrap();
+    site_backup(&mut site, None);
+    assert!(site.state().is_key_at_risk(SAN));
+    assert_rejected(&mut site, blank_disk("other", MIB, SAN), "export-key san");
 }
 
 #[test]
