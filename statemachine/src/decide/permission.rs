@@ -240,6 +240,9 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
         }
         _ => (scope, needed),
     };
+    if state.is_limited_by_issuers(token, command.permission(state).as_slice(), scope, needed) {
+        return Err(forbidden(actor, reasons::TOKEN_EXCEEDS_CREATOR));
+    }
     Err(forbidden(actor, &reasons::role_required(&needed, &scope.display_name())))
 }
 

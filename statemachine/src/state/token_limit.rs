@@ -77,6 +77,19 @@ impl State {
         })
     }
 
+    /// Whether the user of `token` has the role `needed` on `scope`, which the token lacks because of its issuers.
+    pub fn is_limited_by_issuers(
+        &self,
+        token: TokenId,
+        permissions: &[Permission],
+        scope: Scope,
+        needed: UserRole,
+    ) -> bool {
+        let has_role = |roles: Roles| roles.on(self, scope) >= Some(needed);
+        self.token_users.get(&token).is_some_and(|user| has_role(self.account_roles(user, permissions)))
+            && !has_role(self.roles_for(token, permissions))
+    }
+
     fn account_roles(&self, name: &Account, permissions: &[Permission]) -> Roles {
         let roles = self.users.get(name).map(|user| Roles::for_permissions(self, name, user, permissions));
         roles.unwrap_or_default()

@@ -74,7 +74,7 @@ fn a_token_never_exceeds_the_current_role_of_its_creator() {
 
     host.ok("role grant viewer --user ann");
     host.rejects(&format!("{admin} user add eve"), "no longer has the required role");
-    host.rejects(&format!("{as_bob} user add eve"), "permission denied");
+    host.rejects(&format!("{as_bob} user add eve"), "no longer has the required role");
     host.ok(&format!("{admin} host list"));
     assert!(limited().contains("limited to viewer by the roles of ann@local"), "{}", limited());
     assert_eq!(host.json("token list --limited")["items"].as_array().unwrap().len(), 2);

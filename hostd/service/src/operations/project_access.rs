@@ -67,7 +67,14 @@ pub(super) fn memberships(caller: Caller, state: &State, role: UserRole) -> Vec<
 /// Like [`Caller::require`], but never advises a tenant to get a role on the site.
 pub(super) fn require(caller: Caller, state: &State, right: Right) -> Result<(), Problem> {
     let Err(error) = caller.require(right) else { return Ok(()) };
-    if matches!(caller, Caller::Token { id, .. } if !state.limiting_issuers(id).is_empty()) {
+    let is_limited = match (caller, &error) {
+        (Caller::Token { id, .. }, _) => !state.limiting_issuers(id).is_empty(),
+        (Caller::User { token, permissions, .. }, AuthError::Role { needed, scope }) => {
+            state.is_limited_by_issuers(token, permissions, *scope, *needed)
+        }
+        _ => false,
+    };
+    if is_limited {
         return Err(denial(reasons::TOKEN_EXCEEDS_CREATOR));
     }
     let tenant = caller.narrow_roles(state).filter(|roles| roles.is_tenant(state));
