@@ -45,6 +45,8 @@ def main(events: str, database: str) -> int:
                 # After a failed shutdown a guest is up without a new status. An evacuated one has been up throughout.
                 if event["kind"] == "VmShutdownTimedOut" and data["purpose"] == "evacuation":
                     continue
+                if event["kind"] == "VmShutdownTimedOut":
+                    wanted[data["vm"]] = True
                 has_status = event["kind"] in ("VmObservedStatus", "VmShutdownTimedOut")
                 # One that comes up when it is to stop already never was.
                 is_up = has_status and statuses.get(data["vm"]) == "up" and wanted[data["vm"]]

@@ -721,10 +721,11 @@ pub enum Command {
         epoch: Option<Epoch>,
         files: std::collections::BTreeMap<String, crate::state::FileIdentity>,
     },
-    /// Binds the writable disk paths of a stopped VM to the files of `host`.
+    /// Binds the disk paths of a stopped VM to the `files` that `host` has under them.
     VmRebind {
         vm: VmId,
         host: HostId,
+        files: std::collections::BTreeMap<String, crate::state::FileIdentity>,
     },
 }
 

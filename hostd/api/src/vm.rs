@@ -250,9 +250,13 @@ pub struct MigrationView {
     pub progress: Option<MigrationProgress>,
 }
 
+/// The ID stands in for a host that was removed.
+fn host_name(state: &State, id: HostId) -> String {
+    state.hosts.get(&id).map_or_else(|| id.to_string(), |host| host.name.clone())
+}
+
 impl MigrationView {
     fn of(state: &State, migration: &Migration) -> MigrationView {
-        let name = |id| state.hosts.get(&id).map_or_else(|| id.to_string(), |host| host.name.clone());
         let disks = state.jobs.get(&JobId(migration.id.0)).map(|job| job.progress).filter(|it| it.total_bytes > 0);
         let disks = disks.map(|it| MigrationProgress {
             sent_bytes: it.done_bytes,
@@ -261,8 +265,8 @@ impl MigrationView {
         });
         MigrationView {
             id: migration.id,
-            from: name(migration.from),
-            to: name(migration.to),
+            from: host_name(state, migration.from),
+            to: host_name(state, migration.to),
             committed: !migration.is_moving(),
             progress: migration.progress.or(disks),
         }
@@ -355,10 +359,17 @@ pub struct VmView {
     /// The guest is shutting down, and starts again afterwards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rebooting: bool,
+    /// The time after which the shutdown in progress fails, if a request has set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub shutdown_timeout_s: Option<u32>,
     /// Present if the last shutdown of the running guest has timed out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub failed_shutdown: Option<FailedShutdownView>,
+    /// The hosts that wrote the disks that are specified by path. The VM runs only on hosts that reach their files.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bound_hosts: Vec<String>,
     /// The dedicated CPUs and the NUMA nodes of the guest on its host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -516,11 +527,13 @@ impl VmView {
             created: times.created_ms.map(time::of_ms),
             started: times.started_ms.map(time::of_ms),
             rebooting: state.reboots.contains(&id),
+            shutdown_timeout_s: state.shutdown_options.get(&id).and_then(|options| options.timeout_s),
             failed_shutdown: state.failed_shutdowns.get(&id).map(|failed| FailedShutdownView {
                 timeout_ms: failed.timeout_ms,
                 at: failed.at,
                 time: time::of_ms(failed.at_ms),
             }),
+            bound_hosts: state.bound_hosts(id, vm).into_iter().map(|host| host_name(state, host)).collect(),
             pinning: host.and_then(|host| state.pinnings.get(&(host, id))).cloned(),
         }
     }

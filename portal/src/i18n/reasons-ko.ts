@@ -551,6 +551,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "vlan-used-by-network":
     "{interface} 인터페이스: {network} 네트워크가 {uplink}의 VLAN {vlan} 사용 중입니다. 공유하려면 둘 다 브리지에 연결하십시오",
   "vm-of-other-cluster": "다른 클러스터의 가상 머신",
+  "variables-missing-on-host":
+    "{host} 호스트에 UEFI 변수 파일({path})이 없습니다. 파일을 복사하거나, 부팅 항목 없이 시작하려면 빈 파일을 만드십시오",
   "vm-without-writable-paths": "경로로 지정된 쓰기 가능한 디스크가 없습니다",
   "vm-without-nic": "{vm} 가상 머신에{nic} NIC가 없습니다; `quorate vm show {vm}`",
   "wireguard-key-duplicate": "다른 호스트가 같은 WireGuard 키를 사용합니다",

@@ -134,6 +134,7 @@ pub(super) fn move_vm(context: &Context<'_>, vm: VmId, to: ClusterId) -> Result<
         return Ok(Decided::nothing());
     }
     attach::check_idle(state, vm, known)?;
+    super::context::check_not_shutting_down(known)?;
     match state.held_spec(&vm, known) {
         Some(_) => Err(wrong_state(known, reasons::cluster_change_vm_running(&known.name))),
         None => Ok(Decided::one(VmClusterChanged { vm, from: known.cluster, to })),

@@ -192,7 +192,7 @@ command_table! {
     Considered { placing: PlacementCommand::Migrate { vm, host }, objections }:
         level 4, role OperatorOrLeader, permission VmMigrate, scope vm(*vm)
         => migration::start(&after_preflight(context, objections)?, *vm, *host);
-    VmRebind { vm, host }: level 14, role Admin => super::path_binding::rebind(context, *vm, *host);
+    VmRebind { vm, host, files }: level 14, role Admin => super::path_binding::rebind(context, *vm, *host, files);
     ReportVmPaths { host, vm, epoch, files }: level 14, role Host(*host)
         => super::path_binding::record(context, *host, *vm, *epoch, files);
     VmCancelMigration { vm }: level 1, role Operator, permission VmMigrate, scope vm(*vm)

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::context::wrong_state;
+use super::context::{check_not_shutting_down, wrong_state};
 use super::{Context, Decided, validate};
 use crate::event::{VmPathsRebound, VmPathsRecorded};
 use crate::ids::{Epoch, HostId, VmId};
 use crate::reasons;
 use crate::rejection::Rejection;
-use crate::state::{FileIdentity, bound_volumes, read_only_volumes};
+use crate::state::FileIdentity;
 
 const DIGEST_BYTES_MAX: usize = 64;
 
@@ -24,14 +24,16 @@ pub(super) fn record(
     let (known, bindings) = (context.vm(vm)?, context.state.path_bindings_of(vm));
     let is_current = epoch.is_none_or(|epoch| known.permit.is_some_and(|it| it.host == host && it.epoch == epoch));
     let paths: BTreeSet<_> = match epoch {
-        Some(_) => context.state.specs_of(&vm, known).flat_map(bound_volumes).map(|it| it.place()).collect(),
+        Some(_) => {
+            let specs = context.state.specs_of(&vm, known);
+            specs.flat_map(|spec| context.state.volumes_to_record(vm, host, spec)).map(|it| it.place()).collect()
+        }
         None => context.state.unidentified_volumes(vm, host).iter().map(|it| it.place()).collect(),
     };
     if !is_current || !files.keys().all(|path| paths.contains(path)) {
         return Err(Rejection::StaleReport);
     }
-    let mut digests = files.values().flat_map(FileIdentity::digests);
-    digests.try_for_each(|digest| validate::text("file identity", digest, DIGEST_BYTES_MAX))?;
+    check_digests(files)?;
     let is_recorded = |(path, file): (&String, &FileIdentity)| {
         bindings.get(path).is_some_and(|binding| binding.host == Some(host) && binding.identity.as_ref() == Some(file))
     };
@@ -41,8 +43,19 @@ pub(super) fn record(
     Ok(Decided::one(VmPathsRecorded { vm, host, files: files.clone() }))
 }
 
-/// An administrator declares that the files of `host` have the VM's data.
-pub(super) fn rebind(context: &Context<'_>, vm: VmId, host: HostId) -> Result<Decided, Rejection> {
+fn check_digests(files: &BTreeMap<String, FileIdentity>) -> Result<(), Rejection> {
+    let mut digests = files.values().flat_map(FileIdentity::digests);
+    digests.try_for_each(|digest| validate::text("file identity", digest, DIGEST_BYTES_MAX))
+}
+
+/// An administrator declares that the files of `host` have the VM's data. They are recorded in the same batch, because
+/// a path without a record cannot be compared after the loss of its host.
+pub(super) fn rebind(
+    context: &Context<'_>,
+    vm: VmId,
+    host: HostId,
+    found: &BTreeMap<String, FileIdentity>,
+) -> Result<Decided, Rejection> {
     let (known, target) = (context.vm(vm)?, context.host(host)?);
     if target.cluster != known.cluster {
         return Err(wrong_state(known, reasons::host_in_other_cluster(&known.name)));
@@ -50,16 +63,25 @@ pub(super) fn rebind(context: &Context<'_>, vm: VmId, host: HostId) -> Result<De
     if target.is_witness() {
         return Err(Rejection::HostState { name: target.name.clone(), why: reasons::HOST_IS_WITNESS.to_owned() });
     }
+    check_not_shutting_down(known)?;
     if known.permit.is_some() {
         return Err(wrong_state(known, reasons::vm_may_be_running(&known.name)));
     }
     if context.state.suspensions.contains(&vm) {
         return Err(wrong_state(known, reasons::vm_suspended(&known.name)));
     }
-    let bindings = context.state.path_bindings_of(vm);
-    let was_written = read_only_volumes(&known.spec).any(|volume| bindings.contains_key(&volume.place()));
-    if bound_volumes(&known.spec).next().is_none() && !was_written {
+    let mut files = BTreeMap::new();
+    for volume in context.state.volumes_to_rebind(vm) {
+        let missing = || match known.spec.uefi_variables.as_deref() == Some(volume.path) {
+            true => reasons::variables_missing_on_host(&volume.path, &target.name),
+            false => reasons::path_missing_on_host(&volume.path, &target.name),
+        };
+        let file = found.get(&volume.place()).ok_or_else(|| wrong_state(known, missing()))?;
+        files.insert(volume.place(), file.clone());
+    }
+    if files.is_empty() {
         return Err(wrong_state(known, reasons::VM_WITHOUT_WRITABLE_PATHS));
     }
-    Ok(Decided::one(VmPathsRebound { vm, host }))
+    check_digests(&files)?;
+    Ok(Decided::many(vec![VmPathsRebound { vm, host }.into(), VmPathsRecorded { vm, host, files }.into()]))
 }

@@ -26,6 +26,7 @@ pub(super) fn start(
     if is_empty || [&settings.boot_order, &settings.cdroms].into_iter().flatten().any(Vec::is_empty) {
         return Err(validate::invalid("run once", reasons::RUN_ONCE_EMPTY));
     }
+    super::context::check_not_shutting_down(known)?;
     if state.held_spec(&id, known).is_some() || known.desired == Desired::Running {
         let why = reasons::run_once_vm_not_stopped(&known.name);
         return Err(wrong_state(known, why));

@@ -96,7 +96,6 @@ pub(super) fn report_timeout(
     if state.pauses.get(&vm).is_some_and(|pause| pause.wanted) {
         events.push(VmDesiredPause { vm, paused: false }.into());
     }
-    events.push(VmDesiredChanged { vm, desired: Desired::Running }.into());
     events.push(timed_out(purpose).into());
     Ok(Decided::many(events))
 }

@@ -277,6 +277,7 @@ pub(super) fn delete(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejecti
         let why = reasons::vm_delete_protected(&known.name);
         return Err(wrong_state(known, why));
     }
+    super::context::check_not_shutting_down(known)?;
     if known.permit.is_some() {
         let why = reasons::vm_may_be_running(&known.name);
         return Err(wrong_state(known, why));

@@ -100,6 +100,9 @@ fn check_phase_change(state: &State, vm: VmId, before: &VmImportRecord, next: Vm
 }
 
 fn check_can_hold(state: &State, vm: VmId, known: &Vm) -> Result<(), Rejection> {
+    if !SiteMutant::ImportSkipsStopCheck.is_on() {
+        super::context::check_not_shutting_down(known)?;
+    }
     if (known.permit.is_some() || known.desired == Desired::Running) && !SiteMutant::ImportSkipsStopCheck.is_on() {
         Err(wrong_state(known, reasons::vm_may_be_running(&known.name)))
     } else if state.suspensions.contains(&vm) {

@@ -154,6 +154,10 @@ pub(super) fn run_strategy_changed(state: &mut State, e: &event::VmRunStrategyCh
 
 pub(super) fn shutdown_timed_out(state: &mut State, e: &event::VmShutdownTimedOut, at: At) {
     host::record_report(state, e.host, e.counter);
+    // An evacuation does not change the desired state.
+    if e.purpose != ShutdownPurpose::Evacuation {
+        desired_changed(state, &event::VmDesiredChanged { vm: e.vm, desired: crate::state::Desired::Running }, at);
+    }
     // A host skips a reset that a stop has overtaken, and must not catch up on it now.
     state.vms.update(&e.vm, |vm| vm.reset_at = None);
     let failed = FailedShutdown { purpose: e.purpose, timeout_ms: e.timeout_ms, at: at.seq, at_ms: at.at_ms };

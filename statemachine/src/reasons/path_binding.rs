@@ -15,5 +15,8 @@ reasons! {
     path_writer_unknown(path: Text, host: Word, vm: Word, own: Word) =
         "the VM's last start failed, so its data may be in {path} on host {host}; rename the outdated file, or accept \
          this one with `quorate vm rebind {vm} --host {own}`";
+    variables_missing_on_host(path: Text, host: Word) =
+        "host {host} lacks the UEFI variables {path}; copy the file there, or create it empty to start without its boot \
+         entries";
     VM_WITHOUT_WRITABLE_PATHS = "it has no writable disk that is specified by path";
 }

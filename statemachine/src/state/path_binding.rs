@@ -1,7 +1,7 @@
 //! Which file a VM's disk path stands for (ADR 96). Two hosts can have different files under one path, so a writable
 //! path is bound to the host that wrote it, and another host may open it only if it reaches the same file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -24,6 +24,8 @@ pub struct PathBinding {
 
 impl PathBinding {
     pub const FEATURE_LEVEL: u32 = 14;
+    /// Above this number of bindings, a VM keeps only those of the paths that it uses.
+    pub const MAX_PER_VM: usize = 1024;
 
     pub fn new(host: HostId, identity: Option<FileIdentity>) -> PathBinding {
         PathBinding { host: Some(host), identity }
@@ -179,6 +181,31 @@ impl State {
         };
         let read_only: Vec<_> = read_only_volumes(&vm.spec).filter(lacks_content).collect();
         bound.into_iter().filter(|volume| identity(volume) == Some(None)).chain(read_only).collect()
+    }
+
+    /// The volumes of `spec` that `host` records before its guest opens them. Only the writer's file counts for a disk
+    /// that has become read-only, because a copy is compared by samples.
+    pub fn volumes_to_record<'a>(&self, id: VmId, host: HostId, spec: &'a VmSpec) -> Vec<Volume<'a>> {
+        let bindings = self.path_bindings_of(id);
+        let is_own = |volume: &Volume<'_>| bindings.get(&volume.place()).is_some_and(|it| it.host == Some(host));
+        read_only_volumes(spec).filter(is_own).chain(bound_volumes(spec)).collect()
+    }
+
+    /// The volumes that a rebind moves to another host: the writable disks, and the other files that the VM has written.
+    pub fn volumes_to_rebind(&self, id: VmId) -> Vec<Volume<'_>> {
+        let Some(Vm { spec, .. }) = self.vms.get(&id) else { return Vec::new() };
+        let bindings = self.path_bindings_of(id);
+        let was_written = |volume: &Volume<'_>| bindings.contains_key(&volume.place());
+        // The first start creates the UEFI variables.
+        let exists = |volume: &Volume<'_>| spec.uefi_variables.as_deref() != Some(volume.path) || was_written(volume);
+        read_only_volumes(spec).filter(was_written).chain(bound_volumes(spec).filter(exists)).collect()
+    }
+
+    /// The hosts to which the paths in the VM's definition are bound.
+    pub fn bound_hosts(&self, id: VmId, vm: &Vm) -> BTreeSet<HostId> {
+        let mut volumes = bound_volumes(&vm.spec).chain(read_only_volumes(&vm.spec)).peekable();
+        let bindings = if volumes.peek().is_some() { self.path_bindings_of(id) } else { PathBindings::new() };
+        volumes.filter_map(|volume| bindings.get(&volume.place())?.host).collect()
     }
 
     /// The hosts whose file may have the guest's data.

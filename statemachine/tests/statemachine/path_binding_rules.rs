@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use statemachine::command::{Actor, Command, PlacementCommand, PreflightFailure};
+use statemachine::command::{Actor, Command, PlacementCommand, PreflightFailure, VmChange, VmSpecChange};
 use statemachine::event::{VmPathsRebound, VmPathsRecorded};
 use statemachine::ids::{Epoch, HostId, VmId};
 use statemachine::rejection::Rejection;
 use statemachine::simulation::{PredictedOutcome, Rehearsal};
-use statemachine::state::{ExitReason, FileIdentity, FileLocation, GuestStatus, RunStrategy};
+use statemachine::state::{Disk, ExitReason, FileIdentity, FileLocation, GuestStatus, PathBinding, RunStrategy};
 use statemachine::{Event, invariants};
 
 use crate::cluster::Cluster;
@@ -130,15 +130,44 @@ fn a_migration_and_a_rebind_move_the_binding() {
     cluster.submit(Actor::Host(second), second, Command::ReportMigrationLoaded { report, vm, migration }).unwrap();
     assert_eq!(binding(&cluster), Some((second, true)));
 
-    assert!(cluster.root(Command::VmRebind { vm, host: third }).is_err(), "the guest is running");
+    assert!(cluster.root(Command::VmRebind { vm, host: third, files: files() }).is_err(), "the guest is running");
     cluster.exit("db", ExitReason::GuestPoweredOff);
-    cluster.root(Command::VmRebind { vm, host: third }).unwrap();
-    assert_eq!(binding(&cluster), Some((third, false)));
+    cluster.root(Command::VmRebind { vm, host: third, files: files() }).unwrap();
+    assert_eq!(binding(&cluster), Some((third, true)));
     assert_eq!(record(&mut cluster, second, None), Err(Rejection::StaleReport));
 
     cluster.root(Cluster::define("diskless", 1, 64, RunStrategy::Manual)).unwrap();
-    let rejection = cluster.root(Command::VmRebind { vm: cluster.vm("diskless"), host: third }).unwrap_err();
+    let rejection =
+        cluster.root(Command::VmRebind { vm: cluster.vm("diskless"), host: third, files: files() }).unwrap_err();
     assert!(rejection.to_string().contains("no writable disk"), "{rejection}");
+}
+
+fn set_disk(cluster: &mut Cluster, path: &str) {
+    let spec = VmSpecChange { disks: Some(vec![Disk::raw("root", path)]), ..VmSpecChange::default() };
+    cluster.root(Command::VmChange { vm: cluster.vm("db"), change: VmChange { spec, ..VmChange::default() } }).unwrap();
+}
+
+#[test]
+fn a_rebind_is_rejected_if_another_admin_has_changed_the_path_since_the_files_were_identified() {
+    let (mut cluster, vm, [host, ..]) = site();
+    let rebind = Command::VmRebind { vm, host, files: files() };
+    set_disk(&mut cluster, "/srv/other.raw");
+    let rejection = cluster.root(rebind).unwrap_err();
+    assert!(rejection.to_string().contains("has no file /srv/other.raw"), "{rejection}");
+}
+
+#[test]
+fn the_bindings_of_unused_paths_are_bounded() {
+    let (mut cluster, vm, [host, ..]) = site();
+    for count in 1..=PathBinding::MAX_PER_VM + 1 {
+        let path = format!("/srv/{count}.raw");
+        set_disk(&mut cluster, &path);
+        let files = BTreeMap::from([(path.clone(), files()[PATH].clone())]);
+        cluster.root(Command::VmRebind { vm, host, files }).unwrap();
+        let bindings = cluster.fold.state.path_bindings_of(vm);
+        assert!(bindings.contains_key(&path));
+        assert_eq!(bindings.len(), if count > PathBinding::MAX_PER_VM { 1 } else { count });
+    }
 }
 
 #[test]

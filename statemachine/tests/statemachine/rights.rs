@@ -193,7 +193,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::ReportFirewallRestored { host },
         Command::ReportCapabilities { host, boot, capabilities: Vec::new() },
         Command::ReportVmPaths { host, vm, epoch: None, files: Default::default() },
-        Command::VmRebind { vm, host },
+        Command::VmRebind { vm, host, files: Default::default() },
         Command::ReportTopology { host, boot, topology: Default::default() },
         Command::PhysicalNetworkCreate { name: text(), settings: Default::default() },
         Command::PhysicalNetworkChange { name: text(), settings: Default::default() },

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use serde_json::json;
+
 use crate::site::{Host, TestDir, until};
 
 const GUEST: &str = "--firmware bios --memory 64MiB --no-nics";
@@ -65,7 +67,10 @@ fn with_kvm_a_vm_starts_only_on_the_file_that_it_wrote_until_it_is_rebound() {
     };
     run(" --host n3", "shared");
     n1.rejects("vm start w --host n2 --wait", "quorate vm rebind w --host n2");
-    n2.rejects("disk adopt w", "is not the file that the VM last used on host n3");
+    for options in ["", " --dry-run"] {
+        n2.rejects(&format!("disk adopt w{options}"), "is not the file that the VM last used on host n3");
+    }
+    assert_eq!(n1.json("vm show w")["item"]["bound_hosts"], json!(["n3"]));
     // The record suffices when the writer is gone.
     n3.kill();
     run(" --host n1", "shared");
@@ -127,25 +132,60 @@ fn with_kvm_a_binding_outlasts_a_rescue_boot_and_a_rebind_needs_the_file() {
 #[test]
 fn with_kvm_a_disk_that_has_become_read_only_starts_from_an_equal_copy_without_its_writer() {
     let dir = TestDir::new();
-    let [n1, n2, mut n3] = hosts(&dir, ["stale", "equal", "written"]);
-    until("three hosts vote", || n1.json("status")["member"]["voters"].as_array().unwrap().len() == 3);
-    n1.ok(&format!("vm create w --disk id=root,path=~/images/w.raw {GUEST}"));
-    n1.ok("vm start w --host n3 --wait");
-    until("the guest has written its disk", || boots(&dir, "written") == 1);
-    n1.ok("vm stop w --power-off --wait");
-    dir.sh("cp written/w.raw equal");
-    n1.ok("vm set w --disk id=root,path=~/images/w.raw,ro");
-    let records = || n1.ok("-o json events --kind VmPathsRecorded --from oldest").lines().count();
-    until("the writer has recorded the content", || records() == 2);
+    let [n1, n2, mut n3] = hosts_with_read_only_disk(&dir);
     n2.catch_up();
     n3.kill();
-    n1.rejects("vm start w --host n1 --wait", "is not the file that the VM last used on host n3");
-    n1.ok("vm start w --host n2 --wait");
+    n1.rejects("vm start w --host n2 --wait", "is not the file that the VM last used on host n3");
+    n1.ok("vm start w --host n1 --wait");
 
     // Equal samples are not enough for a guest that writes.
     n1.ok("vm stop w --power-off --wait");
     n1.ok("vm set w --disk id=root,path=~/images/w.raw");
+    n1.rejects("vm start w --host n1 --wait", "is not the file that the VM last used on host n3");
+}
+
+/// The VM `w` has written `written/w.raw` on n3, and now has that disk read-only. `old` has an equal copy.
+fn hosts_with_read_only_disk(dir: &TestDir) -> [Host; 3] {
+    let hosts = hosts(dir, ["old", "new", "written"]);
+    let n1 = &hosts[0];
+    until("three hosts vote", || n1.json("status")["member"]["voters"].as_array().unwrap().len() == 3);
+    n1.ok(&format!("vm create w --disk id=root,path=~/images/w.raw {GUEST}"));
+    n1.ok("vm start w --host n3 --wait");
+    until("the guest has written its disk", || boots(dir, "written") == 1);
+    n1.ok("vm stop w --power-off --wait");
+    dir.sh("cp written/w.raw old");
+    n1.ok("vm set w --disk id=root,path=~/images/w.raw,ro");
+    let records = || n1.ok("-o json events --kind VmPathsRecorded --from oldest").lines().count();
+    until("the writer has recorded the content", || records() == 2);
+    hosts
+}
+
+#[test]
+fn with_kvm_an_old_copy_is_rejected_after_a_read_only_disk_was_replaced_on_its_writer() {
+    let dir = TestDir::new();
+    let [n1, n2, mut n3] = hosts_with_read_only_disk(&dir);
+    dir.sh("printf x | dd of=written/w.raw bs=1 seek=600 conv=notrunc; cp written/w.raw new");
+    n1.rejects("vm start w --host n1 --wait", "is not the file that the VM last used on host n3");
+
+    n1.ok("vm start w --host n3 --wait");
+    n1.ok("vm stop w --power-off --wait");
+    n2.catch_up();
+    n3.kill();
+    n1.rejects("vm start w --host n1 --wait", "is not the file that the VM last used on host n3");
+    n1.ok("vm start w --host n2 --wait");
+}
+
+#[test]
+fn with_kvm_a_rebind_records_its_files_and_needs_only_those_that_the_vm_has_written() {
+    let dir = TestDir::new();
+    let [n1, n2, mut n3] = hosts_with_read_only_disk(&dir);
+    dir.sh("cp writer.raw old/extra.raw; cp writer.raw new/extra.raw");
+    n1.ok("vm set w --disk id=root,path=~/images/w.raw,ro --disk id=extra,path=~/images/extra.raw,ro");
+    n1.ok("vm rebind w --host n3");
+    n2.catch_up();
+    n3.kill();
     n1.rejects("vm start w --host n2 --wait", "is not the file that the VM last used on host n3");
+    n1.ok("vm start w --host n1 --wait");
 }
 
 #[test]

@@ -35,8 +35,11 @@ fn with_kvm_with_seabios_a_stop_that_times_out_fails_and_never_cuts_the_power() 
     boot(&dir, &host, "patient");
     boot(&dir, &host, "late");
     let epoch = show(&host, "late")["epoch"].take();
+    let starts = host.ok("events --from oldest").matches("Start of VM late requested").count();
     let mut patient = host.command("vm stop patient --wait --timeout 10m").stdout(Stdio::null()).spawn().unwrap();
     until("the stop has begun", || show(&host, "patient")["status"] != "Up");
+    host.rejects("vm delete patient", "it is shutting down");
+    assert!(host.ok("vm show patient").contains("fails after 10"));
 
     for verb in ["reboot", "stop"] {
         host.rejects(&format!("vm {verb} late --wait"), "is still running");
@@ -45,7 +48,11 @@ fn with_kvm_with_seabios_a_stop_that_times_out_fails_and_never_cuts_the_power() 
         assert_eq!(late["epoch"], epoch);
     }
     assert!(host.ok("vm show late").contains("last shutdown"));
-    assert_eq!(host.json("task list --all")["items"][0]["state"], "failed");
+    let task = host.json("task list --all")["items"][0].take();
+    assert_eq!(task["state"], "failed");
+    assert!(task["started"].is_string() && task["started"] != task["ended"], "{task}");
+    assert_eq!(host.ok("events --from oldest").matches("Start of VM late requested").count(), starts);
+    host.rejects("vm stop patient --wait --timeout 1s", "another request has set the timeout to 10");
 
     // The timeout of the host has passed twice by now.
     finish_shutdown(&dir, "patient");

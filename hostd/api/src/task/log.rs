@@ -158,13 +158,18 @@ fn task_event(batch: &Batch, event: &Event) -> Option<TaskEvent> {
             let task = TaskView::running(TaskKind::SiteUpgrade, batch.seq().0);
             TaskEvent::SiteUpgradeStarted(e.hosts.clone(), stamped(task))
         }
+        Event::VmShutdownTimedOut(e) => {
+            let task = TaskView::on_vm(TaskKind::Shutdown, batch.seq().0, e.vm);
+            let started = Some(time::of_ms(batch.stamp.at_ms.saturating_sub(e.timeout_ms)));
+            TaskEvent::Changed(stamped(TaskView { started, ..task.with_result(Some(reasons::SHUTDOWN_TIMED_OUT)) }))
+        }
         _ => TaskEvent::Changed(stamped(changed_task(batch.seq(), event)?)),
     })
 }
 
 /// The task that `event` starts or ends.
 fn changed_task(seq: Seq, event: &Event) -> Option<TaskView> {
-    use TaskKind::{Backup, Drill, HostNetwork, HostUpgrade, Power, Shutdown, Suspend};
+    use TaskKind::{Backup, Drill, HostNetwork, HostUpgrade, Power, Suspend};
     let (on_vm, on_host) = (TaskView::on_vm, TaskView::on_host);
     Some(match event {
         Event::JobOrdered(e) => TaskView::job(e.job.0, e.definition.kind, &e.definition.subject, job_vm(&e.definition)),
@@ -191,7 +196,6 @@ fn changed_task(seq: Seq, event: &Event) -> Option<TaskView> {
         Event::SuspensionStarted(e) => on_vm(Suspend, seq.0, e.vm),
         Event::SuspensionCompleted(e) => on_vm(Suspend, e.suspension.0, e.vm).with_result(None),
         Event::SuspensionAborted(e) => aborted(on_vm(Suspend, e.suspension.0, e.vm), e.reason, &e.detail),
-        Event::VmShutdownTimedOut(e) => on_vm(Shutdown, seq.0, e.vm).with_result(Some(reasons::SHUTDOWN_TIMED_OUT)),
         Event::HostUpgradeBegan(e) => on_host(HostUpgrade, seq, e.host),
         Event::HostUpgradeEnded(e) => on_host(HostUpgrade, e.order, e.host).with_result(e.failure.as_deref()),
         Event::HostNetworkChangeRequested(e) => on_host(HostNetwork, seq, e.host),

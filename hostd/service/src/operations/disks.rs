@@ -21,7 +21,9 @@ use statemachine::{Seq, State};
 
 use super::domains::problem;
 use super::project_access::{is_selected, is_selected_or_shared};
+use super::vms::inspect_files;
 use super::{FilteredReader, Writer};
+use crate::reconcile::path_binding;
 use crate::storage::apart;
 
 /// What a user without a role on the site sees: the disks on domains that they have a role on, and as a cluster admin the
@@ -292,5 +294,11 @@ pub async fn paths(writer: &Writer, name: &str) -> Result<DiskPaths, Problem> {
 pub async fn adopt(writer: &Writer, name: &str, body: DiskAdopt) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let vm = writer.vm(name).await?;
-    writer.write_on_domain(body.storage.as_deref(), |domain| StorageCommand::DiskAdopt { vm, domain }).await
+    let command = |domain| StorageCommand::DiskAdopt { vm, domain };
+    let response = writer.write_on_domain(body.storage.as_deref(), command).await?;
+    if writer.dry_run {
+        let (node, able) = (writer.host.member.node().clone(), writer.host.able.clone());
+        inspect_files(name, move || path_binding::check_adoption(&node, able.allowed_paths(), vm)).await?;
+    }
+    Ok(response)
 }

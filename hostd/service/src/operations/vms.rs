@@ -201,19 +201,26 @@ pub async fn cancel_migration(writer: &Writer, name: &str) -> Result<WriteRespon
 }
 
 pub async fn rebind(writer: &Writer, name: &str, host: &str) -> Result<WriteResponse, Problem> {
+    // Before the host reveals which files it has.
+    writer.require_site_admin()?;
     let vm = writer.vm(name).await?;
     let host = writer.host(host).await?;
-    let command = Command::VmRebind { vm, host };
-    if writer.is_retry(&writer.current_fold().await?.state) {
-        return writer.write(command).await;
-    }
-    // The dry run authorizes the caller before the host reveals which files it has.
-    Writer { dry_run: true, ..writer.clone() }.write(command.clone()).await?;
     let node = writer.host.member.node().clone();
-    let checked = tokio::task::spawn_blocking(move || path_binding::require_disks_on(&node, vm, host)).await;
-    let checked = checked.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-    checked.map_err(|why| Problem::from(&statemachine::Rejection::VmState { name: name.to_owned(), why }))?;
-    writer.write(command).await
+    let files = match writer.is_retry(&writer.current_fold().await?.state) {
+        true => Default::default(),
+        false => inspect_files(name, move || path_binding::files_for_rebind(&node, vm, host)).await?,
+    };
+    writer.write(Command::VmRebind { vm, host, files }).await
+}
+
+/// Runs a function of [`path_binding`], whose error is about the VM `name`.
+pub(super) async fn inspect_files<T: Send + 'static>(
+    name: &str,
+    inspect: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, Problem> {
+    let result = tokio::task::spawn_blocking(inspect).await;
+    let result = result.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    result.map_err(|why| Problem::from(&statemachine::Rejection::VmState { name: name.to_owned(), why }))
 }
 
 pub async fn suspend(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {

@@ -68,7 +68,7 @@ generators! { draw;
     "VmSuspend" Tenant 8 => {"vm": draw.guest()?.0};
     "VmMigrate" Tenant 12 => {"vm": draw.guest()?.0, "host": draw.maybe(draw.host())};
     "VmCancelMigration" Tenant 40 => {"vm": draw.key(&draw.state.migrations)?};
-    "VmRebind" Infrastructure 8 => {"vm": draw.vm_where(|_, vm| has_writable_path(vm))?, "host": draw.host()?};
+    "VmRebind" Infrastructure 8 => (rebind(draw)?);
 
     "AffinityGroupCreate" Admin 4 => {"name": draw.name("affinity"), "change": affinity(draw)?};
     "AffinityGroupChange" Admin 3 => {"group": draw.key(&draw.state.affinity_groups)?, "change": affinity(draw)?};
@@ -118,6 +118,13 @@ fn paths_report(draw: &Draw<'_>) -> Option<Value> {
     draw.send_as(Actor::Host(permit.host));
     let file = json!({"location": {"device": {"id": draw.name("wwid")}}, "content": null});
     Some(json!({"host": permit.host, "vm": id, "epoch": permit.epoch, "files": {path: file}}))
+}
+
+fn rebind(draw: &Draw<'_>) -> Option<Value> {
+    let vm = draw.vm_where(|_, vm| has_writable_path(vm))?;
+    let identify = |path: String| (path, json!({"location": {"device": {"id": "1f"}}, "content": null}));
+    let files: serde_json::Map<_, _> = draw.state.volumes_to_rebind(vm).iter().map(|it| identify(it.place())).collect();
+    Some(json!({"vm": vm, "host": draw.host()?, "files": files}))
 }
 
 fn has_writable_path(vm: &Vm) -> bool {

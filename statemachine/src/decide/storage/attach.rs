@@ -244,6 +244,7 @@ pub(in crate::decide) fn check_idle(state: &State, id: VmId, vm: &Vm) -> RuleRes
 }
 
 pub(super) fn check_down(state: &State, id: VmId, vm: &Vm) -> RuleResult {
+    crate::decide::context::check_not_shutting_down(vm)?;
     let why = || reasons::vm_not_stopped(&vm.name);
     state.held_spec(&id, vm).map_or(Ok(()), |_| Err(wrong_state(vm, why())))
 }

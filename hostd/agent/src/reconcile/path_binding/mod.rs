@@ -8,6 +8,7 @@ mod identity;
 mod peer;
 mod record;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,17 +40,31 @@ fn use_of(volume: &Volume<'_>) -> FileUse {
     if volume.read_only { QUICK_READ } else { FileUse::Write }
 }
 
-/// Before a rebind, which would otherwise leave a path open to every host. Blocks like a [`PathCheck`].
-pub fn require_disks_on(cluster: &dyn Cluster, vm: VmId, host: HostId) -> Result<(), String> {
-    let check = PathCheck::new(cluster, &[], vm);
-    let disks = check.fold.state.vms.get(&vm).into_iter().flat_map(|vm| &vm.spec.disks);
-    for volume in disks.flat_map(|disk| disk.volumes()).filter(is_host_path) {
-        let found = check.peer(host).and_then(|peer| peer.identify(volume.path, use_of(&volume)));
-        if found.map_err(|why| check.not_compared(&volume, host, &why))?.is_none() {
-            return Err(reasons::path_missing_on_host(&volume.path, &check.host_name(host)));
-        }
+/// The files that `host` has under the paths that a rebind moves to it. Blocks like a [`PathCheck`].
+pub fn files_for_rebind(
+    cluster: &dyn Cluster,
+    vm: VmId,
+    host: HostId,
+) -> Result<BTreeMap<String, FileIdentity>, String> {
+    let (check, mut files) = (PathCheck::new(cluster, &[], vm), BTreeMap::new());
+    let state = &check.fold.state;
+    // These hosts cannot identify files, and the state machine rejects them with the actual reason.
+    if state.feature_level() < PathBinding::FEATURE_LEVEL || state.is_witness(host) {
+        return Ok(files);
     }
-    Ok(())
+    for volume in state.volumes_to_rebind(vm) {
+        let found = check.peer(host).and_then(|peer| peer.identify(volume.path, use_of(&volume)));
+        files.extend(found.map_err(|why| check.not_compared(&volume, host, &why))?.map(|file| (volume.place(), file)));
+    }
+    Ok(files)
+}
+
+/// What the job of `disk adopt` checks on this host, for a dry run. Blocks like a [`PathCheck`].
+pub fn check_adoption(cluster: &dyn Cluster, allowed: &[PathBuf], vm: VmId) -> Result<(), String> {
+    let check = PathCheck::new(cluster, allowed, vm);
+    let Some(mut spec) = check.fold.state.vms.get(&vm).map(|vm| VmSpec::clone(&vm.spec)) else { return Ok(()) };
+    spec.disks.retain(|disk| !disk.read_only && !disk.shareable);
+    check.before_open(&spec)
 }
 
 /// Compares this host's files with those that a guest has used. The checks block on storage and on other hosts, and
@@ -74,13 +89,14 @@ impl<'a> PathCheck<'a> {
     /// Before a start, a hot plug or an adoption. The bound host may have replaced its own files.
     pub fn before_open(&self, spec: &VmSpec) -> Result<(), String> {
         let (bindings, own) = (self.fold.state.path_bindings_of(self.vm), self.cluster.host());
-        for volume in bound_volumes(spec).chain(read_only_volumes(spec)) {
+        let read_only = read_only_volumes(spec).map(|volume| (volume, true));
+        for (volume, is_now_read_only) in bound_volumes(spec).map(|volume| (volume, false)).chain(read_only) {
             let Some(binding) = bindings.get(&volume.place()) else { continue };
             if binding.host.is_none() && is_on_network_storage(Path::new(volume.path)) {
                 continue;
             }
             for writer in self.fold.state.possible_writers(self.vm, binding).into_iter().filter(|it| *it != own) {
-                let has_file = self.has_file_of(writer, &volume, binding.identity.as_ref());
+                let has_file = self.has_file_of(writer, &volume, is_now_read_only, binding.identity.as_ref());
                 if !has_file.map_err(|why| self.not_compared(&volume, writer, &why))? {
                     let (writer, own, vm) = (self.host_name(writer), self.host_name(own), self.vm_name());
                     return Err(match binding.host {
@@ -139,30 +155,38 @@ impl<'a> PathCheck<'a> {
         &self,
         writer: HostId,
         volume: &Volume<'_>,
+        is_now_read_only: bool,
         recorded: Option<&FileIdentity>,
     ) -> Result<bool, String> {
         let here = identify_here(volume.path, use_of(volume), self.allowed)?;
+        let is_shared =
+            |there: &FileIdentity| here.as_ref().is_some_and(|here| here.location.is_same_entry(&there.location));
         let is_here = |there: &FileIdentity| {
-            here.as_ref().is_some_and(|here| match volume.read_only {
-                true => here.location.is_same_file(&there.location) || here.content == there.content,
-                false => here.location.is_same_entry(&there.location),
-            })
+            is_shared(there) || volume.read_only && here.as_ref().is_some_and(|here| here.content == there.content)
         };
         let query = || self.peer(writer)?.identify(volume.path, use_of(volume));
-        if let Some(recorded) = recorded {
+        match recorded {
+            Some(recorded) if is_shared(recorded) => return Ok(true),
+            // An administrator may have replaced the writer's file since it was recorded.
+            Some(recorded) if is_now_read_only => {
+                return Ok(is_here(query().ok().flatten().as_ref().unwrap_or(recorded)));
+            }
             // The directory may have been moved to shared storage since.
-            return Ok(is_here(recorded) || query().is_ok_and(|there| there.as_ref().is_some_and(is_here)));
+            Some(recorded) => return Ok(is_here(recorded) || query().is_ok_and(|it| it.as_ref().is_some_and(is_here))),
+            None => {}
         }
+        // If no content can be compared, a copy passes only for a file that no guest has written.
+        let uncompared = Volume { read_only: volume.read_only && !is_now_read_only, ..*volume };
         // A host without the file has no data to lose: the path was added after the VM had run there.
         let compared = match self.is_older_release(writer) {
             true => self.peer(writer).and_then(|peer| {
                 let is_file = here.as_ref().is_none_or(|here| matches!(here.location, FileLocation::File { .. }));
                 Ok(is_file && !peer.has_file(Path::new(volume.path))?
-                    || shares_with_older(peer, volume, here.as_ref())?)
+                    || shares_with_older(peer, &uncompared, here.as_ref())?)
             }),
             false => query().map(|there| there.as_ref().is_none_or(is_here)),
         };
-        Ok(compared.unwrap_or_else(|_| here.is_some_and(|here| self.is_shared_storage(volume, &here))))
+        Ok(compared.unwrap_or_else(|_| here.is_some_and(|here| self.is_shared_storage(&uncompared, &here))))
     }
 
     /// What is left to check if the bound host has failed before it has recorded its file.

@@ -9,7 +9,7 @@ use consensus::decider::ProposeError;
 use futures::FutureExt;
 use statemachine::command::{Actor, Command, Request};
 use statemachine::ids::{Epoch, HostId, VmId};
-use statemachine::state::{FileIdentity, PathBinding, VmSpec, bound_volumes};
+use statemachine::state::{FileIdentity, PathBinding, VmSpec};
 use statemachine::{Rejection, State};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -53,7 +53,7 @@ pub(crate) fn record(
         return Ok(());
     }
     let (bindings, mut files) = (fold.state.path_bindings_of(vm), BTreeMap::new());
-    for volume in bound_volumes(spec) {
+    for volume in fold.state.volumes_to_record(vm, host, spec) {
         let path = volume.place();
         let found = identify_here(&path, use_of(&volume), allowed);
         let found = found.and_then(|file| file.ok_or_else(|| "it does not exist".to_owned()));
@@ -71,7 +71,7 @@ pub(crate) fn record(
 }
 
 /// Identifies the files of paths that are bound to this host without an identity: after an upgrade from release 0.4,
-/// after `vm rebind`, and after a disk has become read-only.
+/// and after a disk has become read-only.
 pub(crate) fn task(cluster: Arc<dyn Cluster>, allowed: Vec<PathBuf>) -> Task {
     let folds = cluster.watch_fold();
     Task::new("path-bindings", CHECK_INTERVAL, (cluster, allowed), |(cluster, allowed)| {

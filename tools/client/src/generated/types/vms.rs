@@ -1499,6 +1499,8 @@ object! {
     /// The addresses of the NICs on networks: those of the running or suspended guest, or else those for the next
     /// start.
     addresses: optional Vec<NicAddress>,
+    /// The hosts that wrote the disks that are specified by path. The VM runs only on hosts that reach their files.
+    bound_hosts: optional Vec<String>,
     /// Absent for a VM that was created below feature level 12.
     created: optional String,
     /// Present if the last shutdown of the running guest has timed out.
@@ -1511,6 +1513,8 @@ object! {
     rebooting: optional bool,
     /// The settings that replace those of `spec` until the guest stops. Present after a run-once start.
     run_once: optional RunOnce,
+    /// The time after which the shutdown in progress fails, if a request has set it.
+    shutdown_timeout_s: optional u32,
     /// The last start. A migration or a resume is not a start.
     started: optional String,
 }

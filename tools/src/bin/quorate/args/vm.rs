@@ -168,8 +168,9 @@ Examples:
     /// Make a stopped VM use a host's own files for the disks that are specified by path
     ///
     /// A VM starts only on hosts that reach the files that it last wrote. Run this after you have copied those files to
-    /// another host, or if their host is lost. Nothing is copied or compared: the VM no longer sees data that is only
-    /// in its former files.
+    /// another host, or if their host is lost. The host needs the writable disks, the UEFI variables, and the read-only
+    /// disks that the VM wrote before. Nothing is copied or compared: the VM no longer sees data that is only in its
+    /// former files.
     #[command(after_help = "Example:\n  quorate vm rebind db1 --host n2")]
     Rebind {
         vm: String,

@@ -31,7 +31,7 @@ pub async fn stop(context: &Context, vm: &str, power_off: bool, options: Shutdow
     }
     let stopped = match power_off {
         true => wait_for(context, vm, &response, wait(options, Duration::ZERO), is_down).await?,
-        false => wait_for(context, vm, &response, wait(options, REPORT_MARGIN), has_shut_down)
+        false => wait_for(context, vm, &response, wait(options, REPORT_MARGIN), noting_timeout(options, has_shut_down))
             .await
             .map_err(|failure| with_power_off_advice(failure, vm))?,
     };
@@ -46,7 +46,8 @@ pub async fn reboot(context: &Context, vm: &str, options: ShutdownWait) -> Resul
     if !options.wait {
         return confirm(context, &response, &format!("VM {vm} is being rebooted"));
     }
-    let running = wait_for(context, vm, &response, wait(options, REPORT_MARGIN), has_rebooted).await;
+    let running =
+        wait_for(context, vm, &response, wait(options, REPORT_MARGIN), noting_timeout(options, has_rebooted)).await;
     let running = running.map_err(|failure| with_power_off_advice(failure, vm))?;
     let host = running.host_name.as_deref().unwrap_or("-");
     confirm(context, &response, &format!("VM {} is Up on host {host}", running.name))
@@ -59,6 +60,20 @@ fn timeout_s(options: ShutdownWait) -> Option<u32> {
 
 fn wait(options: ShutdownWait, margin: Duration) -> Wait {
     Wait { wait: true, timeout: options.timeout.map_or(Wait::SHORT_TIMEOUT, |timeout| timeout.saturating_add(margin)) }
+}
+
+/// Explains why the shutdown outlasts the timeout of this command.
+fn noting_timeout(
+    options: ShutdownWait,
+    check: fn(&VmView, Seq) -> PollResult<()>,
+) -> impl Fn(&VmView, Seq) -> PollResult<()> {
+    move |vm, since| match (check(vm, since), vm.shutdown_timeout_s) {
+        (PollResult::Pending(status), Some(current_s)) if Some(current_s) > timeout_s(options) => {
+            let timeout = format_duration(Duration::from_secs(current_s.into()));
+            PollResult::Pending(format!("{status}, and another request has set the timeout to {timeout}"))
+        }
+        (result, _) => result,
+    }
 }
 
 fn power_off_advice(vm: &str) -> String {

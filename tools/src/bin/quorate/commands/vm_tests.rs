@@ -43,7 +43,9 @@ fn vm(status: VmStatus, desired: DesiredView) -> VmView {
         created: None,
         started: None,
         rebooting: false,
+        shutdown_timeout_s: None,
         failed_shutdown: None,
+        bound_hosts: Vec::new(),
         pinning: None,
     }
 }

@@ -300,6 +300,13 @@ impl Show for VmDetails {
             let file = suspension.bytes.map(|bytes| format!(", a file of {} MiB", bytes >> 20)).unwrap_or_default();
             table.field("suspended", format!("on host {}{file}", suspension.host_name));
         }
+        if !vm.bound_hosts.is_empty() {
+            table.field("disk paths", format!("bound to the files of host {}", vm.bound_hosts.join(", ")));
+        }
+        if let Some(timeout_s) = vm.shutdown_timeout_s {
+            let timeout = crate::wait::format_duration(std::time::Duration::from_secs(timeout_s.into()));
+            table.field("shutdown", format!("fails after {timeout}"));
+        }
         if let Some(failed) = &vm.failed_shutdown {
             let timeout = crate::wait::format_duration(std::time::Duration::from_millis(failed.timeout_ms));
             table.field("last shutdown", format!("failed at {}: still running after {timeout}", moment(failed.time)));
