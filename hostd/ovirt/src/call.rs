@@ -5,10 +5,12 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use hostd_api::storage::{JobStatus, JobView};
 use hostd_api::write::WriteResponse;
 use serde_json::{Value, json};
 use statemachine::Seq;
 use statemachine::state::Annotations;
+use statemachine::storage::JobKind;
 
 use crate::collection::Collection;
 use crate::fault::shortened;
@@ -23,6 +25,8 @@ use crate::{Fault, ROOT, Result, Site, aliases, stored};
 pub(crate) const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// The same for a job whose progress clients cannot poll.
 pub(crate) const LONG_WAIT: Duration = Duration::from_secs(6 * 3600);
+/// How long a write waits for merges that lock its object. A client may give up on a longer request.
+const MERGE_WAIT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub(crate) struct Call {
@@ -244,7 +248,28 @@ impl Call {
         if let Some(alias) = self.requested_alias().filter(|_| self.identity.is_checked.set(()).is_ok()) {
             aliases::record(self, self.collection.singular, ZERO_ID, alias, true).await?;
         }
-        self.send(method, path, Some(without_nulls(body))).await
+        let (body, mut limit) = (without_nulls(body), MERGE_WAIT);
+        loop {
+            match self.send(method, path, Some(body.clone())).await {
+                Err(fault) if self.outlast_merge(&fault, &mut limit).await => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// If a merge has caused `fault`, waits for its end. Returns whether the write should be repeated. The leader orders
+    /// merges by itself, for example after a backup, and no status in oVirt's model shows them.
+    async fn outlast_merge(&self, fault: &Fault, limit: &mut Duration) -> bool {
+        let Some(id) = fault.blocking_job() else { return false };
+        while let Ok(job) = self.read_item::<JobView>(&format!("jobs/{id}?min_seq={id}")).await
+            && matches!(job.kind, JobKind::Merge | JobKind::CheckpointMerge)
+            && self.wait(limit).await
+        {
+            if !matches!(job.status, JobStatus::Waiting | JobStatus::Running) {
+                return true;
+            }
+        }
+        false
     }
 
     pub(crate) async fn write(&self, method: &str, path: &str, body: Value) -> Result<WriteResponse> {

@@ -12,6 +12,12 @@ pub struct Fault {
 }
 
 impl Fault {
+    /// The job that has to end before the rejected write can succeed.
+    pub(crate) fn blocking_job(&self) -> Option<u64> {
+        let (_, rest) = self.detail.rsplit_once("is in progress; run `quorate job wait ")?;
+        rest.split_once('`')?.0.parse().ok().filter(|_| self.status == 409)
+    }
+
     pub fn new(status: u16, detail: impl Into<String>) -> Fault {
         Fault { status, detail: detail.into() }
     }
@@ -52,4 +58,16 @@ impl From<Problem> for Fault {
 /// Bounds input that an error repeats.
 pub(crate) fn shortened(text: &str) -> String {
     text.chars().take(100).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_blocking_job_is_read_from_a_rejection() {
+        let busy = statemachine::reasons::job_in_progress(&497, &"merge job 3");
+        assert_eq!(Fault::conflict(format!("VM web: {busy}")).blocking_job(), Some(497));
+        assert_eq!(Fault::conflict("job 497 on web failed").blocking_job(), None);
+    }
 }
