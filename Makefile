@@ -126,7 +126,7 @@ test-release: root setup s3-server build ## All long suites (.ci/suites.toml), o
 test-lab: ## The long suites that run in the lab
 	@$(MAKE) test-release ARGS='lab-*'
 
-test-ovirt: setup build ## All tests with oVirt's clients, of which the suite `ovirt-short` runs a part
+test-ovirt: setup build ## All tests with oVirt's clients, as in the suites `ovirt-*`
 	$(SUDO) tools/tests/ovirt/run target/debug
 
 lint: lint-sources fuzz-check ## Format, clippy, scripts, dependencies, the portal's types and rules

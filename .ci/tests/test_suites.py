@@ -33,8 +33,12 @@ class Table(unittest.TestCase):
         expected = [f"jepsen/{it.name} " for it in scripts if not it.suffix]
         expected += [f"build-release {it.parent.name}" for it in ROOT.glob("jepsen/compat/*/answers")]
         targets = re.findall(r"^([a-z]+-(?:model|sim)):", (ROOT / "Makefile").read_text(), re.MULTILINE)
-        expected += [f"make {it}" for it in [*targets, "package", "semver", "test-ovirt", "fuzz "]]
+        expected += [f"make {it}" for it in [*targets, "package", "semver", "fuzz "]]
         self.assertEqual([it for it in expected if not any(it in f"{suite.command} {suite.full}" for suite in SUITES)], [])
+
+    def test_every_module_of_the_ovirt_tests_is_in_one_suite(self):
+        listed = [word for it in SUITES if "ovirt/run" in it.command for word in it.command.split()[2:]]
+        self.assertCountEqual(listed, [it.stem for it in ROOT.glob("tools/tests/ovirt/test_*.py")])
 
     def test_every_path_and_capability_exists(self):
         capabilities = runpy.run_path(str(ROOT / ".config/test-filter"))["requirements"]()

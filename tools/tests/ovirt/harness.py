@@ -32,9 +32,6 @@ vnc_port = 5900"""
 API = "/ovirt-engine/api"
 USER, PASSWORD = "admin@internal", "p&ss word+%1:ü-long"
 MIB = 1 << 20
-# `make test` leaves out the slow tests, and most roles.
-IS_SHORT = "QUORATE_SHORT" in os.environ
-slow = unittest.skipIf(IS_SHORT, "only in `make test-ovirt`")
 HAS_KVM = os.access("/dev/kvm", os.R_OK | os.W_OK)
 with_kvm = unittest.skipUnless(HAS_KVM, "it runs a guest, and /dev/kvm cannot be opened")
 # Without KVM, each host's mount namespace has an empty file in its place. A start is then accepted, and its VMM fails.

@@ -15,7 +15,6 @@ from harness import (
     names,
     new_disk,
     sh,
-    slow,
     until,
 )
 from ovirtsdk4 import types as t
@@ -113,7 +112,6 @@ class Admin(Case):
         job.clear()
         self.fails(404, "does not exist", job.get)
 
-    @slow
     def test_only_ended_jobs_make_room(self):
         body = {"description": "x" * 1000}
         statuses = [self.site.request("POST", f"{API}/jobs", body)[0] for _ in range(65)]
@@ -150,7 +148,6 @@ class Admin(Case):
             vm.update(t.Vm(quota=by_name(quotas, "Default")))
         service.remove()
 
-    @slow
     def test_a_pool_in_another_cluster_adopts_allocates_and_removes_vms(self):
         site, pools, template = self.site, self.system.vm_pools_service(), self.template("desk")
         site.cli("cluster create desks")
@@ -246,7 +243,6 @@ class Admin(Case):
         ]:
             self.assertEqual(names(self.vms.list(search=search)), expected, search)
 
-    @slow
     def test_ansible_changes_nothing_in_a_second_run(self):
         self.template("pooled")
         self.blank("played")

@@ -5,13 +5,12 @@ import os
 import re
 from pathlib import Path
 
-from harness import API, ENGINE, PASSWORD, USER, Case, sh, slow, with_kvm
+from harness import API, ENGINE, PASSWORD, USER, Case, sh, with_kvm
 
 PLAYBOOK = Path(__file__).resolve().with_name("site.yml")
 
 
 class Ansible(Case):
-    @slow
     @with_kvm
     def test_a_second_run_changes_nothing_and_the_inventory_has_the_vms(self):
         site = self.site

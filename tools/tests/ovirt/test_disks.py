@@ -6,7 +6,7 @@ import uuid
 from pathlib import Path
 from urllib.parse import urlparse
 
-from harness import API, MIB, Case, by_name, names, new_disk, sh, slow, until, with_kvm
+from harness import API, MIB, Case, by_name, names, new_disk, sh, until, with_kvm
 from ovirt_imageio import client
 from ovirtsdk4 import types as t
 
@@ -139,7 +139,6 @@ class Disks(StorageCase):
         connections.storage_connection_service(added.id).remove()
         self.assertNotIn(added.id, [it.id for it in connections.list()])
 
-    @slow
     def test_backups_do_not_block_deactivation_or_deletion(self):
         vm = self.guest("checkpointed")
         (first,) = self.attachments(vm)
@@ -168,7 +167,6 @@ class Disks(StorageCase):
         later = backups.add(t.Backup(disks=[t.Disk(id=first)], from_checkpoint_id=backups.list()[0].to_checkpoint_id))
         self.assertEqual(str(backups.backup_service(later.id).disks_service().list()[0].backup_mode), "incremental")
 
-    @slow
     def test_a_snapshot_has_the_chosen_disks_as_they_were(self):
         vm = self.blank("partial")
         kept, other = (self.attach(vm, new_disk(f"partial-{name}")) for name in "ab")
@@ -183,7 +181,6 @@ class Disks(StorageCase):
         snapshot.restore()
         self.assertTrue((self.site.content(kept), self.site.content(other)) == (saved, newer))
 
-    @slow
     def test_disk_snapshots_download_as_a_chain(self):
         vm = self.blank("layered")
         disk, contents = self.attach(vm, new_disk("layered-disk")), []
@@ -207,7 +204,6 @@ class Disks(StorageCase):
             backing = {"backing_file": layer.id, "backing_format": "qcow2"}
         self.fails(400, "must be `download`", self.transfer, "upload", snapshot=t.DiskSnapshot(id=chain[0].id))
 
-    @slow
     def test_qcow2_transfers_and_checksums(self):
         disk = t.Disk(id=self.disks.add(new_disk("container")).id)
         Path("source.raw").write_bytes(bytes(MIB) + random.Random(1).randbytes(2 * MIB) + bytes(5 * MIB))
@@ -238,7 +234,6 @@ class Disks(StorageCase):
         self.assertEqual(self.site.request("PATCH", "/v1/vms/forger/annotations", forged)[0], 200)
         self.assertEqual([(it.id, it.disk.id) for it in vm.disk_attachments_service().list()], [(own, own)])
 
-    @slow
     @with_kvm
     def test_a_backup_vm_gets_the_disk_of_a_snapshot(self):
         vm, agent = self.guest("subject"), self.blank("agent")
@@ -263,7 +258,6 @@ class Disks(StorageCase):
         self.assertCountEqual(names(self.disks.list()), before)
         snapshot.remove()
 
-    @slow
     def test_a_vm_returns_from_its_ovf(self):
         cpu = t.Cpu(topology=t.CpuTopology(sockets=2, cores=1, threads=2))
         vm = self.blank(
@@ -310,7 +304,6 @@ class Disks(StorageCase):
         restore()
         self.assertEqual(facts(), before)
 
-    @slow
     def test_a_template_is_made_from_an_ovf_and_its_disks(self):
         def add(**elements):
             initialization = t.Initialization(configuration=t.Configuration(type=t.ConfigurationType.OVA, data=data))
@@ -350,7 +343,6 @@ class Domains(StorageCase):
         self.assertEqual(str(service.get().type), kind)
         return service, attached.storage_domain_service(added.id)
 
-    @slow
     def test_a_new_data_domain_is_attached_where_the_request_says(self):
         domain, attached = self.add_domain("fresh", "data", host=t.Host(name="n1"))
         attached.remove()
@@ -364,7 +356,6 @@ class Domains(StorageCase):
         site.json("DELETE", f"storagedomains/{added['id']}?destroy=true")
         site.json("DELETE", f"datacenters/{center}")
 
-    @slow
     def test_the_luns_of_a_new_domain_can_be_in_a_volume_group(self):
         unit = {"id": "36001405e396b3d9c9a54284a51685f9a", "address": "10.0.0.254", "target": "iqn.2026-01.test:a"}
         storage = {"type": "iscsi", "override_luns": True, "volume_group": {"logical_units": {"logical_unit": [unit]}}}
@@ -372,7 +363,6 @@ class Domains(StorageCase):
         _, text, _ = self.site.request("POST", f"{API}/storagedomains", {"name": "grouped", "storage": storage})
         self.assertIn(f"cannot log in to iSCSI target {unit['target']} at 10.0.0.254:3260", text)
 
-    @slow
     def test_an_iso_domain(self):
         domain, attached = self.add_domain("media", "iso")
         attached.deactivate()
@@ -380,7 +370,6 @@ class Domains(StorageCase):
         self.reach(domain, "unattached")
         domain.remove(host="n1")
 
-    @slow
     def test_exports_return_with_equal_bytes(self):
         (domain, attached), target = (self.add_domain("shelf", "export"), t.StorageDomain(name="shelf"))
         self.assertFalse(self.site.show("backup repository list")[0]["site_backup"])

@@ -4,7 +4,7 @@ import re
 import signal
 import threading
 
-from harness import MIB, new_disk, sh, slow, succeeds, until, with_kvm
+from harness import MIB, new_disk, sh, succeeds, until, with_kvm
 from import_harness import CLEAN_SHUTDOWN, ImportCase
 from ovirtsdk4 import types as t
 
@@ -57,7 +57,6 @@ class Cutover(ImportCase):
         self.step_fails("sync mover", "--overwrite")
         self.assertEqual(self.open_backups(vm), [])
 
-    @slow
     def test_the_importer_is_killed_after_each_write(self):
         vm = self.source_vm("killed", f"{NIC} --ha true")
         self.plan()
@@ -74,7 +73,6 @@ class Cutover(ImportCase):
         print(counts)
         self.assertGreater(min(counts.values()), 4)
 
-    @slow
     def test_a_start_on_the_source_during_the_last_copy_ends_the_cutover(self):
         self.source_vm("restarted")
         self.plan_and_apply()
@@ -91,7 +89,6 @@ class Cutover(ImportCase):
         self.step("cutover restarted")
         self.assert_moved("restarted")
 
-    @slow
     def test_a_guest_that_ignores_the_shutdown_or_cannot_start_here_keeps_running(self):
         self.guest("deaf")
         self.names.append("deaf")
@@ -110,7 +107,6 @@ class Cutover(ImportCase):
         self.step("cutover deaf --shutdown-timeout 1s --power-off")
         self.assertEqual(self.runs_on("deaf"), [self.target])
 
-    @slow
     def test_vms_with_a_shared_disk_or_an_affinity_group_move_together(self):
         ids = [self.source_vm(name, start=False) for name in ["left", "right", "friend"]]
         shared = self.disks.add(new_disk("quorum", format=t.DiskFormat.RAW, shareable=True))
@@ -177,7 +173,6 @@ class Sync(ImportCase):
         self.assertIn("MiB", self.step("sync twice")[0]["text"])
         self.assert_equal_disks("twice")
 
-    @slow
     def test_an_expired_session_a_lock_and_a_restart_of_the_engine_are_retried(self):
         vm = self.synced("patient")
         self.write_on_source("patient", 3)
@@ -195,7 +190,6 @@ class Sync(ImportCase):
         self.assert_equal_disks("patient")
         self.assertEqual(self.open_backups(vm), [])
 
-    @slow
     def test_wrong_data_and_wrong_changes_are_found(self):
         vm = self.source_vm("damaged", start=False)
         self.plan_and_apply()
@@ -219,7 +213,6 @@ class Sync(ImportCase):
         self.assert_equal_disks("damaged")
         self.assertIn("MiB", self.step("sync damaged --full")[0]["text"])
 
-    @slow
     def test_a_full_domain_is_an_error_that_leaves_no_backup_open(self):
         vm = self.source_vm("large", start=False)
         self.plan_and_apply()
@@ -232,7 +225,6 @@ class Sync(ImportCase):
         self.step("sync large")
         self.assert_equal_disks("large")
 
-    @slow
     def test_changed_hardware_needs_apply_and_a_grown_disk_does_not(self):
         self.synced("grown")
         self.site.cli(f"disk resize {self.disks_of('grown')[0]} 32MiB")
@@ -245,7 +237,6 @@ class Sync(ImportCase):
         self.assert_equal_disks("grown")
         self.assertEqual(len(self.target.show("vm show grown")["spec"]["nics"]), 1)
 
-    @slow
     def test_a_second_importer_is_rejected_and_an_interrupt_finalizes_the_backup(self):
         vm = self.source_vm("busy", start=False)
         self.plan_and_apply()

@@ -12,7 +12,7 @@ import uuid
 from pathlib import Path
 from xml.etree import ElementTree
 
-from harness import MIB, sh, slow, succeeds, until
+from harness import MIB, sh, succeeds, until
 from import_harness import LAN_ADDRESS, ImportCase
 
 SIZE = 256 * MIB
@@ -101,7 +101,6 @@ class Imageio(ImportCase):
                 return None
         return 200, "<action/>"
 
-    @slow
     def test_a_full_copy_and_its_changes_equal_the_file(self):
         self.source_vm("daemon", start=False)
         self.plan_and_apply()

@@ -5,7 +5,7 @@ import json
 import uuid
 from pathlib import Path
 
-from harness import MIB, slow
+from harness import MIB
 from import_harness import ImportCase, SocketProxy, TargetSite
 from mock_engine import BLOCK, MockEngine, first_block
 
@@ -187,7 +187,6 @@ class Plan(ImportCase):
         self.assertEqual(self.events(), created)
         self.assertEqual(self.write_plan()["objects"], plan["objects"])
 
-    @slow
     def test_every_kind_is_created_with_its_id(self):
         self.add_other_kinds()
         plan = self.write_plan()
@@ -198,7 +197,6 @@ class Plan(ImportCase):
         self.assertEqual(self.events(), created)
         self.assertEqual(self.write_plan()["objects"], plan["objects"])
 
-    @slow
     def test_apply_can_be_killed_after_any_write(self):
         self.add_other_kinds()
         self.write_plan()
@@ -219,7 +217,6 @@ class Plan(ImportCase):
         self.assertGreater(kills, 40)
         self.assert_other_kinds()
 
-    @slow
     def test_a_vm_follows_its_source_until_the_cutover(self):
         web = f"vms/{self.uuid('web')}"
         self.add_disk("old", web)
@@ -238,7 +235,6 @@ class Plan(ImportCase):
         self.assertEqual(self.target.show(f"disk show {self.uuid('web-disk')}")["bytes"], 4 * MIB)
         self.assertNotIn(self.uuid("old"), self.ids("disks"))
 
-    @slow
     def test_edits_are_kept_and_mistakes_are_rejected(self):
         self.add_vm("db", 2)
 

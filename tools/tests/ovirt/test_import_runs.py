@@ -5,7 +5,7 @@ import http.client
 import json
 from pathlib import Path
 
-from harness import PASSWORD, USER, slow, until, with_kvm
+from harness import PASSWORD, USER, until, with_kvm
 from import_harness import ImportCase
 
 RUNS = "/v1/site-import-runs"
@@ -33,7 +33,6 @@ class Runs(ImportCase):
         self.assertEqual(result["state"], state, (result["error"], result["outcomes"]))
         return result
 
-    @slow
     def test_every_step_runs_in_the_name_of_the_user(self):
         vm = self.source_vm("guided")
         self.assertNotIn("wrong-password", self.wait(self.start("plan", password="wrong-password"), "failed")["error"])

@@ -14,7 +14,6 @@ from harness import (
     by_name,
     names,
     sh,
-    slow,
     until,
     with_kvm,
 )
@@ -194,7 +193,6 @@ class Infrastructure(Case):
         self.assertEqual(site.request("PATCH", f"/v1/hosts/n1/fence-devices/{device['name']}", moved)[0], 400)
         self.assertEqual(site.json("PUT", agent, {"address": "127.0.0.2", "password": "new"})["address"], "127.0.0.2")
 
-    @slow
     def test_networks_on_the_nics_of_a_host(self):
         def attached():
             return {
@@ -247,7 +245,6 @@ class Infrastructure(Case):
         self.assertEqual(json.loads(site.request("GET", "/v1/network-roles")[1])["items"], [])
         self.assertIn(t.NetworkUsage.MIGRATION, by_name(networks, "ovirtmgmt").usages)
 
-    @slow
     def test_the_status_of_a_host_shows_the_result_of_its_upgrade(self):
         def upgrade():
             host.upgrade(reboot=False)
@@ -268,7 +265,6 @@ class Infrastructure(Case):
         done = upgrade()
         self.assertEqual((str(done.status), done.update_available), ("up", False))
 
-    @slow
     @with_kvm
     def test_the_cpu_usage_of_a_vm_is_the_sum_over_its_vcpus(self):
         def last_span():
@@ -289,7 +285,6 @@ class Infrastructure(Case):
         percent = 100 * (used[1] - used[0]) / (after["uptime_ms"] - before["uptime_ms"])
         self.assertAlmostEqual(values["cpu.current.total"] / percent, 1, delta=0.2)
 
-    @slow
     def test_ansible_builds_the_infrastructure_once(self):
         login = {"url": f"https://{ENGINE}{API}", "username": USER, "password": PASSWORD}
         environment = os.environ | {f"OVIRT_{name.upper()}": value for name, value in login.items()}

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
 
-from harness import API, Case, sh, slow, until, with_kvm
+from harness import API, Case, sh, until, with_kvm
 from ovirtsdk4 import types as t
 from test_updates import ssh_key
 
@@ -62,7 +62,6 @@ class Initialization(Case):
             self.assertEqual(status, expected, text)
 
     @with_kvm
-    @slow
     def test_the_password_survives_edits_migration_suspend_and_cloning(self) -> None:
         site = self.site
         Path("secret").write_text(f"{SECRET}\n")
@@ -90,7 +89,6 @@ class Initialization(Case):
         self.assert_hash(self.document(clone, "vendor-data")["users"][0]["hashed_passwd"], SECRET)
 
     @with_kvm
-    @slow
     def test_start_with_cloud_init_and_without(self) -> None:
         vm = self.guest("once", "--nic id=lan,bridge=br0")
         ip = t.Ip(version=t.IpVersion.V4, address="192.168.0.100", netmask="255.255.255.0", gateway="192.168.0.1")
@@ -152,7 +150,6 @@ class Initialization(Case):
             self.assertNotIn("initialization", self.site.json("GET", f"vms/{vm['id']}"))
 
     @with_kvm
-    @slow
     def test_sysprep(self) -> None:
         vm = self.guest("win1")
         settings = t.Initialization(root_password=SECRET, windows_license_key="KEY", timezone="Korea Standard Time")
@@ -175,7 +172,6 @@ class Initialization(Case):
         self.assertEqual([element.text for element in self.unattend(vm)], [SECRET, "win1 example.com"])
 
     @with_kvm
-    @slow
     def test_ignition(self) -> None:
         vm, script = self.guest("coreos"), '{"ignition": {"version": "3.2.0"}}'
         settings = t.Initialization(custom_script=script, authorized_ssh_keys=ssh_key("a"), root_password=SECRET)

@@ -7,7 +7,7 @@ import unittest
 import uuid
 from pathlib import Path
 
-from harness import API, MIB, REPOSITORY, Case, by_name, new_disk, slow, until
+from harness import API, MIB, REPOSITORY, Case, by_name, new_disk, until
 from ovirtsdk4 import reader, readers
 from ovirtsdk4 import types as t
 
@@ -222,7 +222,6 @@ class Api(Case):
                     shown = site.json("PUT", path, emptied)
                 self.assertEqual([at(shown, it) for it in stored], [at(before, it) for it in stored])
 
-    @slow
     def test_the_sdk_reads_every_collection(self):
         self.objects()
         links, seen = [link["href"] for link in self.get("")["link"] if "?" not in link["href"]], set()

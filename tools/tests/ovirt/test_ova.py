@@ -7,7 +7,7 @@ import tarfile
 from pathlib import Path
 
 import ovirtsdk4 as sdk
-from harness import API, ENGINE, MIB, PASSWORD, USER, Case, by_name, names, sh, slow
+from harness import API, ENGINE, MIB, PASSWORD, USER, Case, by_name, names, sh
 from ovirtsdk4 import types as t
 
 
@@ -30,7 +30,6 @@ class Ova(Case):
         (attachment,) = service.disk_attachments_service().list()
         return self.site.content(attachment.disk.id)
 
-    @slow
     def test_export_and_import(self):
         site, templates = self.site, self.system.templates_service()
         files, outside = site.dir / "ova", site.dir / "ova-outside"

@@ -5,7 +5,7 @@ import json
 import re
 from collections import Counter
 
-from harness import API, IS_SHORT, MIB, REPOSITORY, Case, with_kvm
+from harness import API, MIB, REPOSITORY, Case, with_kvm
 
 # Every name and text of the objects below has this form, so a response shows which of them it reveals.
 MARKER = re.compile("zz[a-z]+")
@@ -39,6 +39,7 @@ V1_WRITES = [
     (r".*/allocatevm", "POST pools/zzpool/take", {}),
     (r"POST disks", "POST disks", {"name": "new", "bytes": MIB, "storage": "one"}),
     (r"(PUT|DELETE) .*disks/\*", "POST disks/zzdisk/resize", {"bytes": 9 * MIB}),
+    (r"POST .*disks/\*/sparsify", "POST disks/zzdisk/sparsify", {}),
     (r"POST disks/\*/move", "POST disks/zzdisk/move", {"storage": "two"}),
     (r"DELETE templates/\*", "DELETE templates/zztemplate", {}),
     (r"POST datacenters/\*/storagedomains.*", "PATCH storage/one", {"phase": "active"}),
@@ -47,7 +48,7 @@ V1_WRITES = [
 # These change nothing for anyone, or fail before their first write because no preview is active.
 WITHOUT_WRITE = r".*/(iscsilogin|commitnetconfig|refresh|extend|commitsnapshot|undosnapshot|nics/\*/activate)"
 # These need an export domain or an iSCSI domain. test_disks.py checks the roles of exports.
-WITHOUT_WRITE += r"|.*/(sparsify|export|clear)|.*storagedomains/\*/(vms|templates)/.*|.*storageconnections.*"
+WITHOUT_WRITE += r"|.*/(export|clear)|.*storagedomains/\*/(vms|templates)/.*|.*storageconnections.*"
 # These need a file on the host that serves them. test_ova.py checks their role.
 WITHOUT_WRITE += r"|.*/exporttopathonhost|POST external\w*imports"
 
@@ -211,7 +212,6 @@ class Roles(Case):
         site = self.site
         self.assertEqual(site.request("POST", "/v1/custom-roles/power", {"permissions": ["vm.power"]})[0], 200)
         grants = [f"{role} {scope}".strip() for role in ["viewer", "operator", "admin"] for scope in SCOPES]
-        grants = ["viewer", "admin --vm zzvm"] if IS_SHORT else grants
         for number, grant in enumerate([*grants, "power --vm zzvm", ""]):
             site.cli(f"user create role{number}")
             if grant:
@@ -258,5 +258,6 @@ class Roles(Case):
                         counts["denied writes"] += 1
         stream = site.request("GET", f"/v1/events?follow=false&after_seq={first_seq}")[1]
         events = [json.loads(data) for data in re.findall("event: event\ndata: (.*)", stream)]
-        self.assertEqual([it["kind"] for it in events if it["actor"].startswith(("user/", "token/"))], [])
+        written = [it for it in events if it["actor"].startswith(("user/", "token/"))]
+        self.assertFalse(written, json.dumps(written, indent=1))
         print(f"{len(requests)} routes, {len(tokens)} roles: {dict(counts)}")

@@ -8,7 +8,7 @@ import random
 import struct
 from pathlib import Path
 
-from harness import ENGINE, MIB, Case, sh, slow, until, with_kvm
+from harness import ENGINE, MIB, Case, sh, until, with_kvm
 from ovirt_imageio._internal import blkhash
 
 
@@ -76,7 +76,6 @@ class StoragePrimitives(Case):
             sh(f"qemu-img check {top}")
         return top
 
-    @slow
     def test_writes_in_place_reach_raw_thin_and_layered_disks(self):
         # On another host's own domain, so each request is forwarded.
         os.mkdir("far")
@@ -158,7 +157,6 @@ class StoragePrimitives(Case):
         until("the job has ended", lambda: self.job(job)["status"] in ["done", "failed"])
         return self.job(job)["detail"]
 
-    @slow
     def test_a_qcow2_file_is_uploaded_and_downloaded(self):
         sh("""qemu-img create -f qcow2 cow.qcow2 5T; qemu-img create -f qcow2 -F qcow2 -b cow.qcow2 layer.qcow2
             qemu-img create -f qcow2 large.qcow2 6T
@@ -176,7 +174,6 @@ class StoragePrimitives(Case):
         sh("qemu-img check copy.qcow2; qemu-img compare -F qcow2 cow.qcow2 copy.qcow2")
         self.assertEqual(self.send("GET", "disks/cow/qcow2", If_Match='"other"')[0], 412)
 
-    @slow
     def test_single_disks_of_snapshots(self):
         old, new = b"o" * MIB, b"n" * MIB
         for disk in ["part-a", "part-b"]:
@@ -210,7 +207,6 @@ class StoragePrimitives(Case):
         self.assertEqual([it["disks"] for it in snapshots], [["part-a"], [], []])
         self.assert_stored("part-view", old)
 
-    @slow
     @with_kvm
     def test_an_overlay_keeps_the_snapshot_of_a_running_guest(self):
         self.guest("writing")

@@ -7,7 +7,7 @@ import socket
 import subprocess
 from pathlib import Path
 
-from harness import API, ENGINE, HOSTS, PASSWORD, USER, Case, sh, slow, until, with_kvm
+from harness import API, ENGINE, HOSTS, PASSWORD, USER, Case, sh, until, with_kvm
 
 GOVIRT = Path(__file__).resolve().with_name("govirt.py")
 
@@ -56,7 +56,6 @@ class Tools(Case):
         self.assertEqual(self.fence("off", "node"), "Success: Powered OFF")
         self.assertEqual(self.site.show("vm show node")["status"], "Down")
 
-    @slow
     @with_kvm
     def test_a_vm_is_never_down_without_proof(self):
         site, vm = self.site, self.guest("silent")
