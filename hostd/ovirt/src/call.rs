@@ -249,9 +249,11 @@ impl Call {
             aliases::record(self, self.collection.singular, ZERO_ID, alias, true).await?;
         }
         let (body, mut limit) = (without_nulls(body), MERGE_WAIT);
+        // These bodies can hold a list that was read before the wait, and would undo another client's change.
+        let may_repeat = !matches!(method, "PATCH" | "PUT");
         loop {
             match self.send(method, path, Some(body.clone())).await {
-                Err(fault) if self.outlast_merge(&fault, &mut limit).await => {}
+                Err(fault) if may_repeat && self.outlast_merge(&fault, &mut limit).await => {}
                 result => return result,
             }
         }
