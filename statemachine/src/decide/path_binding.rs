@@ -13,7 +13,7 @@ use crate::state::FileIdentity;
 const DIGEST_BYTES_MAX: usize = 64;
 
 /// The holder of the permit takes paths over, after it has checked its files against their bindings. Without `epoch`,
-/// a host can only add the identity to a path that is already bound to it.
+/// a host can only report the file of a path that is already bound to it.
 pub(super) fn record(
     context: &Context<'_>,
     host: HostId,
@@ -28,7 +28,7 @@ pub(super) fn record(
             let specs = context.state.specs_of(&vm, known);
             specs.flat_map(|spec| context.state.volumes_to_record(vm, host, spec)).map(|it| it.place()).collect()
         }
-        None => context.state.unidentified_volumes(vm, host).iter().map(|it| it.place()).collect(),
+        None => context.state.volumes_to_monitor(vm, host).iter().map(|it| it.place()).collect(),
     };
     if !is_current || !files.keys().all(|path| paths.contains(path)) {
         return Err(Rejection::StaleReport);

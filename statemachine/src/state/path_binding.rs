@@ -166,20 +166,19 @@ impl State {
         paths.map(|path| (path, PathBinding { host: vm.last_host(), identity: None })).collect()
     }
 
-    /// The volumes that are bound to `host`, and whose file it has yet to report. A disk that has become read-only
-    /// needs its content recorded, so that an equal copy is accepted after the loss of that host.
-    pub fn unidentified_volumes(&self, id: VmId, host: HostId) -> Vec<Volume<'_>> {
+    /// The volumes that are bound to `host`, and that it reports without a start: those without an identity, and the
+    /// disks that have become read-only. After the loss of that host, only a copy of their latest content is accepted.
+    pub fn volumes_to_monitor(&self, id: VmId, host: HostId) -> Vec<Volume<'_>> {
         let Some(vm) = self.vms.get(&id) else { return Vec::new() };
         let bindings = self.path_bindings_of(id);
         let identity = |volume: &Volume<'_>| {
             bindings.get(&volume.place()).filter(|it| it.host == Some(host)).map(|it| it.identity.as_ref())
         };
         let bound: Vec<_> = self.specs_of(&id, vm).flat_map(bound_volumes).collect();
-        let lacks_content = |volume: &Volume<'_>| {
-            identity(volume).is_some_and(|file| file.is_none_or(|file| file.content.is_none()))
-                && bound.iter().all(|other| other.place() != volume.place())
+        let was_written = |volume: &Volume<'_>| {
+            identity(volume).is_some() && bound.iter().all(|other| other.place() != volume.place())
         };
-        let read_only: Vec<_> = read_only_volumes(&vm.spec).filter(lacks_content).collect();
+        let read_only: Vec<_> = read_only_volumes(&vm.spec).filter(was_written).collect();
         bound.into_iter().filter(|volume| identity(volume) == Some(None)).chain(read_only).collect()
     }
 

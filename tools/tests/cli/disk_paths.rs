@@ -155,9 +155,12 @@ fn hosts_with_read_only_disk(dir: &TestDir) -> [Host; 3] {
     n1.ok("vm stop w --power-off --wait");
     dir.sh("cp written/w.raw old");
     n1.ok("vm set w --disk id=root,path=~/images/w.raw,ro");
-    let records = || n1.ok("-o json events --kind VmPathsRecorded --from oldest").lines().count();
-    until("the writer has recorded the content", || records() == 2);
+    until("the writer has recorded the content", || path_records(n1) == 2);
     hosts
+}
+
+fn path_records(host: &Host) -> usize {
+    host.ok("-o json events --kind VmPathsRecorded --from oldest").lines().count()
 }
 
 #[test]
@@ -167,8 +170,8 @@ fn with_kvm_an_old_copy_is_rejected_after_a_read_only_disk_was_replaced_on_its_w
     dir.sh("printf x | dd of=written/w.raw bs=1 seek=600 conv=notrunc; cp written/w.raw new");
     n1.rejects("vm start w --host n1 --wait", "is not the file that the VM last used on host n3");
 
-    n1.ok("vm start w --host n3 --wait");
-    n1.ok("vm stop w --power-off --wait");
+    // The VM never starts on its writer again.
+    until("the writer has recorded the new content", || path_records(&n1) == 3);
     n2.catch_up();
     n3.kill();
     n1.rejects("vm start w --host n1 --wait", "is not the file that the VM last used on host n3");

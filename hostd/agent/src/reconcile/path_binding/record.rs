@@ -70,8 +70,8 @@ pub(crate) fn record(
     Handle::current().block_on(cluster.propose(request)).map(drop).map_err(RecordError::Log)
 }
 
-/// Identifies the files of paths that are bound to this host without an identity: after an upgrade from release 0.4,
-/// and after a disk has become read-only.
+/// Identifies the files of paths that are bound to this host without an identity, as after an upgrade from release 0.4.
+/// Also follows the content of each disk that has become read-only, which an administrator can replace at any time.
 pub(crate) fn task(cluster: Arc<dyn Cluster>, allowed: Vec<PathBuf>) -> Task {
     let folds = cluster.watch_fold();
     Task::new("path-bindings", CHECK_INTERVAL, (cluster, allowed), |(cluster, allowed)| {
@@ -82,7 +82,7 @@ pub(crate) fn task(cluster: Arc<dyn Cluster>, allowed: Vec<PathBuf>) -> Task {
 
 async fn pass(cluster: &dyn Cluster, allowed: &[PathBuf]) -> PassResult {
     let host = cluster.host();
-    let due = unidentified(&cluster.fold().state, host);
+    let due = monitored_paths(&cluster.fold().state, host);
     let mut result = Ok(Pass::Done);
     for (vm, paths) in due {
         let allowed = allowed.to_vec();
@@ -92,7 +92,9 @@ async fn pass(cluster: &dyn Cluster, allowed: &[PathBuf]) -> PassResult {
             Some((path, file))
         };
         let files = tokio::task::spawn_blocking(move || paths.into_iter().filter_map(identify).collect()).await;
-        let files: BTreeMap<String, FileIdentity> = files.map_err(|error| error.to_string())?;
+        let mut files: BTreeMap<String, FileIdentity> = files.map_err(|error| error.to_string())?;
+        let bindings = cluster.fold().state.path_bindings_of(vm);
+        files.retain(|path, file| bindings.get(path).and_then(|binding| binding.identity.as_ref()) != Some(file));
         if !files.is_empty() {
             let command = Command::ReportVmPaths { host, vm, epoch: None, files };
             result = result.and(background::report(cluster, "the disk files of a VM", command).await);
@@ -101,13 +103,13 @@ async fn pass(cluster: &dyn Cluster, allowed: &[PathBuf]) -> PassResult {
     result
 }
 
-fn unidentified(state: &State, host: HostId) -> Vec<(VmId, BTreeMap<String, FileUse>)> {
+fn monitored_paths(state: &State, host: HostId) -> Vec<(VmId, BTreeMap<String, FileUse>)> {
     if state.feature_level() < PathBinding::FEATURE_LEVEL {
         return Vec::new();
     }
     let mut due = Vec::new();
     for (id, _) in state.vms.iter() {
-        let volumes = state.unidentified_volumes(*id, host);
+        let volumes = state.volumes_to_monitor(*id, host);
         let paths: BTreeMap<_, _> = volumes.iter().map(|volume| (volume.place(), use_of(volume))).collect();
         due.extend((!paths.is_empty()).then_some((*id, paths)));
     }
