@@ -915,7 +915,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "domain-key-single-copy":
     "키를 가진 유일한 호스트를 잃으면 {domain} 스토리지 도메인의 암호화된 디스크도 잃게 됩니다. 키를 저장한 뒤 사본을 확인하십시오: `quorate storage export-key {domain} >FILE`, `quorate storage import-key {domain} --key-file FILE`",
   "domain-key-single-copy-until-upgrade":
-    "키를 가진 유일한 호스트를 잃으면 {domain} 스토리지 도메인의 암호화된 디스크도 잃게 됩니다. 모든 호스트를 업그레이드하거나 다음을 실행하십시오: `quorate site backup`",
+    "키를 가진 유일한 호스트를 잃으면 {domain} 스토리지 도메인의 암호화된 디스크도 잃게 됩니다. 모든 호스트를 업그레이드하거나 다른 머신에 있는 저장소로 다음을 실행하십시오: `quorate site backup`",
   "domain-not-reserved": "호스트가 아직 {domain} 스토리지 도메인의 LUN을 예약하지 않았습니다",
   "evicted-host-may-run":
     "스토리지에서 축출되었으며 아직 게스트를 실행 중일 수 있습니다. 호스트를 복구하거나, 꺼져 있다면 다음을 실행하십시오: `quorate host fence {host} --confirm-off`",

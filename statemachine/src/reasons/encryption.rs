@@ -13,5 +13,5 @@ reasons! {
          {domain} --key-file FILE`";
     domain_key_single_copy_until_upgrade(domain: Word) =
         "the encrypted disks of storage domain {domain} would be lost with the only host that has their key; upgrade \
-         all hosts, or run `quorate site backup`";
+         all hosts, or run `quorate site backup` with a repository on another machine";
 }
