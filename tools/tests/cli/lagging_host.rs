@@ -1,4 +1,4 @@
-//! Writes by name through a follower that has missed the latest renames.
+//! Commands through a follower that has missed the latest writes.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -67,4 +67,24 @@ fn a_write_on_a_lagging_follower_acts_on_the_object_that_has_the_name_now_with_t
     assert!(create.wait().unwrap().success());
     let copied = leader.json("disk show copy-root")["item"]["bytes"].take();
     assert_eq!((leader.names("vm"), copied), (vec!["copy".to_owned(), "db-keep".to_owned()], (2 << 20).into()));
+}
+
+#[test]
+fn a_lagging_follower_never_reports_an_acknowledged_job_as_missing_with_tun() {
+    let ([leader, follower], dir) = crate::lan::site();
+    leader.ok("storage add one --shared ~/one");
+    follower.catch_up();
+
+    route(&dir, "add");
+    let job = leader.json("disk create data --size 1MiB --no-wait")["seq"].as_u64().unwrap();
+    let waits = [format!("job wait {job}"), format!("task wait job-{job}")];
+    for wait in &waits {
+        let error = follower.try_to(wait).unwrap_err();
+        assert!(error.contains("quorum") || error.contains("leader"), "{wait}: {error}");
+    }
+    route(&dir, "del");
+    for wait in &waits {
+        until(wait, || follower.try_to(wait).is_ok());
+    }
+    follower.rejects(&format!("job wait {}", job + 1000), "does not exist");
 }

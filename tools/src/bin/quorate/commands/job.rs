@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::read::{Consistency, Item, List, ReadQuery};
 use hostd_api::storage::{JobStatus, JobView};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
@@ -58,6 +58,22 @@ pub struct JobSummary {
     pub detail: Option<String>,
 }
 
+/// Reads a job or a task. A host that lags, or has just restarted, may not have applied the write that queued it, so
+/// without `min_seq` only a linearizable read can show that it does not exist.
+pub(super) async fn read_queued<T: DeserializeOwned>(
+    context: &Context,
+    path: &[&str],
+    min_seq: Option<Seq>,
+) -> Result<Item<T>, ClientError> {
+    match context.client.get(path, &ReadQuery { min_seq, ..ReadQuery::default() }).await {
+        Err(error) if error.is_not_found() && min_seq.is_none() => {
+            let latest = ReadQuery { consistency: Some(Consistency::Linearizable), ..ReadQuery::default() };
+            context.client.get_once(path, &latest).await
+        }
+        result => result,
+    }
+}
+
 /// Polls the job or backup task at `path` until it ends. A spinner stands in for the bar while the size is unknown.
 pub async fn follow_path<T: DeserializeOwned>(
     context: &Context,
@@ -66,10 +82,9 @@ pub async fn follow_path<T: DeserializeOwned>(
     summarize: impl Fn(&T) -> JobSummary,
 ) -> Result<T, Failure> {
     let bar = &output::progress(context.format, spinner("waiting"));
-    let query = &ReadQuery { min_seq, ..ReadQuery::default() };
     let (summarize, previous_detail) = (&summarize, &Cell::new(None::<String>));
     let poll = || async move {
-        let Item::<T> { item, .. } = context.client.get(path, query).await?;
+        let Item::<T> { item, .. } = read_queued(context, path, min_seq).await?;
         let JobSummary { title, status, progress, detail } = summarize(&item);
         let last_detail = previous_detail.replace(detail.clone());
         match (status, detail.as_deref()) {

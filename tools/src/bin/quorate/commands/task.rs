@@ -11,7 +11,7 @@ use statemachine::Seq;
 use tools::client::ClientError;
 
 use super::Context;
-use super::job::confirm;
+use super::job::{confirm, read_queued};
 use crate::args::{Format, TaskCommand, Wait};
 use crate::exit::Failure;
 use crate::output;
@@ -50,7 +50,7 @@ async fn read(context: &Context, id: TaskId, min_seq: Option<Seq>) -> Result<Ite
 
 async fn wait_for(context: &Context, id: TaskId, timeout: Duration) -> Result<(), Failure> {
     // A wrong server fails here. Later outages are retried, because an upgrade restarts hostd.
-    let seq = read(context, id, None).await?.applied_seq;
+    let seq = read_queued::<TaskView>(context, &["v1", "tasks", &id.to_string()], None).await?.applied_seq;
     let poll = || async move { read(context, id, Some(seq)).await.map(|task| poll_result(task.item)) };
     let task = wait::until(context.format, Wait { wait: true, timeout }, &format!("task {id}"), poll).await?;
     output::done(context.format, &task, &format!("task {id} is completed"))
