@@ -128,6 +128,7 @@ fn flows_follow_a_migrating_guest_and_outlive_its_hostd_with_tun_with_kvm_with_s
 fn any_host_explains_what_the_host_of_a_guest_denies_with_tun_with_kvm_with_seabios() {
     let (hosts, dir) = site(SHARED_DISK);
     let verdict = |target: &str| hosts[1].json(&format!("network explain echo {target}"))["item"]["verdict"].take();
+    hosts[1].catch_up();
     assert_eq!(["10.0.0.254:8080", "10.5.0.9:2049"].map(verdict), ["allowed"; 2]);
 
     // Only the guest's host resolves the name, and has the subnet.
@@ -143,6 +144,8 @@ fn any_host_explains_what_the_host_of_a_guest_denies_with_tun_with_kvm_with_seab
     assert!(dir.sh(&filter).contains("10.0.0.254 . 8080"));
 
     hosts[2].ok("network set default --allow 10.0.0.254");
+    // The guest's host explains from its own state, and may be a follower.
+    hosts[0].catch_up();
     assert_eq!(verdict("10.0.0.254:8080"), "allowed");
 }
 

@@ -72,6 +72,6 @@ fn an_overcommitted_host_balloons_and_merges_only_by_policy_with_kvm_with_seabio
     set_available_percent(&dir, 50);
     wait_for_balloon_target(&dir, 256 - 200);
     until("KSM stops", || dir.sh("cat n1/memory/ksm/run").trim() == "0");
-    assert!(!has_alarm(&host, "overcommitted") && !has_alarm(&host, "KSM"));
+    until("both alarms are cleared", || !has_alarm(&host, "overcommitted") && !has_alarm(&host, "KSM"));
     host.ok("vm stop web --power-off --wait");
 }

@@ -326,6 +326,8 @@ impl Host {
         let mut config = File::options().append(true).open(home.join("hostd.toml")).unwrap();
         writeln!(config, "\ntrust_clock = true").unwrap();
         self.restart();
+        // The saved commit index can precede the host's own join.
+        self.catch_up();
         until("the watchdog is in the log", || {
             let host = self.json(&format!("host show {}", self.name))["item"].take();
             host["watchdog_timeout_ms"] == 10_000 && host["clock_runs_while_stopped"] == true
@@ -386,6 +388,7 @@ impl Host {
         printed
     }
 
+    /// The restarted host may serve an older state, because it saves its commit index late; see [`Host::catch_up`].
     pub fn restart(&mut self) {
         self.kill();
         until("hostd is back", || {

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
+use super::standby::wait_for_claim;
 use super::{add_repository, back_up, id_of, listed};
 use crate::site::{Host, TestDir, until};
 use crate::storage::guests::{GUEST, kill_vmm};
@@ -240,6 +241,7 @@ fn with_kvm_with_fuse_a_second_site_drills_its_recovery_point_while_the_original
     first.ok("standby enable web");
     let backup = back_up(&first, "web");
     second.ok("repository import vault --directory ~/vault --key-file sheet");
+    wait_for_claim(&first);
     second.ok("standby add web");
     let drill = second.json("backup drill web --console-text booted");
     assert_eq!((&drill["backup"], &drill["failure"]), (&backup["id"], &json!(null)));

@@ -58,10 +58,16 @@ fn with_restic_each_backup_equals_its_disk_and_reads_only_what_changed() {
     host.when_idle(&format!("backup restore db --backup {} --overwrite", backups[1].0));
     assert!(host.content("db-root") == backups[1].1);
 
-    let all = listed(&host);
+    // The leader writes and removes the hold of a restore in the background.
+    let without_holds = || {
+        let mut all = listed(&host);
+        all.iter_mut().for_each(|backup| drop(backup["held_by"].take()));
+        all
+    };
+    let all = without_holds();
     assert_eq!(all.iter().map(id_of).collect::<Vec<_>>(), backups.iter().map(|(id, _)| id).collect::<Vec<_>>());
     host.ok(&format!("backup delete {}", &id_of(&all[0])[..8]));
-    assert_eq!(listed(&host), all[1..]);
+    assert_eq!(without_holds(), all[1..]);
 }
 
 /// What the guest sees, without the ids of the site.

@@ -20,7 +20,7 @@ fn status(site: &Host) -> Value {
 
 /// `standby enable` returns before the claim is in the repository, and `standby add` fails without it.
 #[track_caller]
-fn wait_for_claim(site: &Host) {
+pub(super) fn wait_for_claim(site: &Host) {
     until("the claim is written", || status(site)["is_published"] == true);
 }
 
@@ -216,7 +216,7 @@ fn with_kvm_a_planned_failover_loses_nothing_and_an_unplanned_one_only_what_it_h
     back_up(&a, "db");
     wait_for_claim(&a);
     b.ok("standby add db");
-    assert_eq!(b.json("simulate site-failure")["items"][0]["host"], "b");
+    until("b has read the claims", || b.json("simulate site-failure")["items"][0]["host"] == "b");
 
     // Each site fails once during the planned failover.
     b.ok("standby failover db --no-wait");

@@ -144,6 +144,7 @@ fn a_restored_state_directory_does_not_use_a_domain_that_is_ahead_of_it() {
     host.kill();
     dir.sh("cp -a first/data backup");
     host.restart();
+    host.catch_up();
     fill_and_snapshot(&host, 1, "mon");
     fill_and_snapshot(&host, 2, "tue");
     host.qemu_io("db-root", "write -P 3 0 1M");

@@ -157,6 +157,7 @@ fn a_disk_without_its_file_is_illegal_and_raises_an_alarm() {
     host.ok("disk create whole --size 1MiB");
     // The first probe is immediate.
     host.restart();
+    host.catch_up();
     crate::site::until("the probe finds it", || host.ok("disk list").contains("Illegal"));
     assert_eq!(host.json("disk show whole")["item"]["status"], "Ok");
     assert!(host.ok("status").contains("a volume file of disk lost is missing"));

@@ -124,6 +124,7 @@ fn with_kvm_hostd_is_killed_in_the_middle_of_work_on_a_guest() {
             // The exact time is irrelevant; the delays vary the job step that the kill hits.
             std::thread::sleep(std::time::Duration::from_millis(after_ms));
             host.restart();
+            host.catch_up();
             host.ok(&format!("job wait {job}"));
         }
     }

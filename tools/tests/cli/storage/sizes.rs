@@ -83,6 +83,7 @@ fn padding_that_a_guest_could_write_becomes_part_of_the_disk() {
     host.ok("disk upload model --name unpadded --storage local-n1");
     dir.sh(&format!("yes | head -c {} | tee -a model >>{}", PADDED_BYTES - BYTES, host.ok("disk paths root")));
     host.restart();
+    host.catch_up();
     until("the log has the padded size", || host.json("disk show root")["item"]["bytes"] == PADDED_BYTES);
     assert_equals_model(&dir, &host, "root", "an upgrade");
     assert_eq!(host.json("disk show unpadded")["item"]["bytes"], BYTES);

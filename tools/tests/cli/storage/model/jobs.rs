@@ -63,6 +63,7 @@ impl World {
             1 => {
                 println!("hostd is killed");
                 self.sites[0].restart();
+                self.sites[0].catch_up();
             }
             2 => println!("job cancel: {:?}", self.sites[0].try_to(&format!("job cancel {job}"))),
             _ => {}
