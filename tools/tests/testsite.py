@@ -191,7 +191,9 @@ def processes(directory: str) -> list[int]:
     for pid in filter(str.isdigit, os.listdir("/proc")):
         try:
             arguments = read(f"/proc/{pid}/cmdline").split("\0")
-            if os.path.basename(arguments[0]) in HOST_PROGRAMS and (
+            # The first argument of a fake VMM is its interpreter.
+            is_fake_vmm = any(it.endswith("/fake-vmm") for it in arguments[1:3])
+            if (is_fake_vmm or os.path.basename(arguments[0]) in HOST_PROGRAMS) and (
                 any(it.rpartition("=")[2].startswith(f"{directory}/") for it in arguments[1:])
                 or os.readlink(f"/proc/{pid}/fd/2").startswith(f"{directory}/")
             ):
