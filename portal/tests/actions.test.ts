@@ -560,6 +560,12 @@ test("inventory: pending changes offer a reboot", { skip }, async () => {
   site.first.quorate("vm", "stop", "deaf");
   await page.reload();
   await page.getByText(/^Powering down on n1/).waitFor();
+  await page.goto(`${site.first.url}/vms/deaf`);
+  await page.getByText("Bound to the files of host n1").waitFor();
+  await page.evaluate(() =>
+    fetch("/v1/vms/deaf/stop", { method: "POST", headers: { "content-type": "application/json" }, body: '{"timeout_s": 900}' }),
+  );
+  await page.getByText("Fails after 900 s").waitFor();
   await button(page, "Power off").waitFor();
   await page.getByRole("link", { name: "Console", exact: true }).waitFor();
   await sheet.take(page, "powering down");

@@ -89,6 +89,7 @@ export function Machine({ row, view, isHardwareOnly = false }: { row: VmRow; vie
     view?.spec.disks.length
       ? [catalog.storage.disks, view.spec.disks.map(({ id, path }) => <div key={id}>{diskLabel(view, path, format)}</div>)]
       : null,
+    view?.bound_hosts?.length ? [catalog.diskPaths, catalog.boundToHosts(view.bound_hosts.join(", "))] : null,
     addresses.length > 0 ? [catalog.columns.address, addresses.join(", ")] : null,
     project === undefined ? null : [catalog.projects.project, project],
     view ? [catalog.runStrategy, catalog.runStrategies[view.run_strategy] ?? view.run_strategy] : null,
@@ -102,6 +103,7 @@ export function Machine({ row, view, isHardwareOnly = false }: { row: VmRow; vie
         ]
       : null,
     view && view.scheduling.labels.length > 0 ? [catalog.labels, view.scheduling.labels.join(", ")] : null,
+    view?.shutdown_timeout_s ? [catalog.shutdownTimeout, catalog.shutdownFailsAfter(format.number(view.shutdown_timeout_s))] : null,
     view?.last_exit ? [catalog.lastExit, <LastExit key="exit" {...view.last_exit} />] : null,
     view?.created ? [catalog.created, format.exact(Date.parse(view.created))] : null,
     view?.started ? [catalog.lastStart, format.exact(Date.parse(view.started))] : null,
