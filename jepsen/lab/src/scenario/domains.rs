@@ -71,8 +71,10 @@ pub enum Part {
     Import,
 }
 
-/// If `parts` is empty, runs all parts except [`Part::Ceph`], which needs other hosts.
-pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()> {
+/// If `parts` is empty, runs all parts except [`Part::Ceph`], which needs other hosts. `runs` is the number of
+/// snapshots, of backups, and of migrations on each Ceph domain.
+pub async fn run(stage: &mut Stage, parts: &[Part], runs: Option<u32>) -> Result<()> {
+    let (snapshots, migrations) = (runs.unwrap_or(50), runs.unwrap_or(20));
     prepare(stage, "").await?;
     // Each domain costs every host its setup and its probes, so a run gets only those that it needs.
     let has_any = |wanted: &[Part]| parts.is_empty() || wanted.iter().any(|part| parts.contains(part));
@@ -108,7 +110,7 @@ pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()
             Part::Multipath => multipath::run(stage).await?,
             Part::DirectLun => direct_lun::run(stage).await?,
             Part::Eviction => eviction::run(stage).await?,
-            Part::Ceph => ceph::run(stage).await?,
+            Part::Ceph => ceph::run(stage, migrations).await?,
             Part::GuestReservations => guest_reservations::run(stage).await?,
             Part::Backup => backup(stage, snapshots).await?,
             Part::Import => import(stage).await?,

@@ -424,7 +424,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Overcommit => overcommit::run(stage).await,
         Scenario::Suspend => suspend::run(stage).await,
         Scenario::Storage => storage::run(stage).await,
-        Scenario::Domains => domains::run(stage, &options.parts()?, runs(50)).await,
+        Scenario::Domains => domains::run(stage, &options.parts()?, options.runs).await,
         Scenario::Q35 => q35::run(stage, &options.parts()?).await,
         Scenario::Outage => domains::outage::run(stage, &options.parts()?).await,
         Scenario::OutsideGuests => outside_guests::run(stage, options.guests.as_deref()).await,

@@ -16,7 +16,6 @@ use crate::{image, net};
 const CLUSTER_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ceph-cluster");
 const ADDRESS: &str = "10.77.0.254";
 const START_TIMEOUT: Duration = Duration::from_secs(600);
-const MIGRATIONS: u32 = 20;
 
 /// Ceph's daemons, which run on this machine in the lab's network namespace, because emulated hosts are too slow.
 struct CephCluster {
@@ -63,14 +62,14 @@ impl Drop for CephCluster {
     }
 }
 
-pub async fn run(stage: &Stage) -> Result<()> {
+pub async fn run(stage: &Stage, migrations: u32) -> Result<()> {
     let cluster = CephCluster::start(stage).await?;
     for host in stage.hosts() {
         stage.push(host, &cluster.directory.join("key"), "/root/domains/ceph-key").await?;
         script(stage, host, "ceph load-modules").await?;
     }
     for domain in ["rbd", "cephfs"] {
-        run_on(stage, &cluster, domain).await?;
+        run_on(stage, &cluster, domain, migrations).await?;
     }
     script(stage, SERVER, "ceph serve-gluster").await?;
     for host in stage.hosts() {
@@ -82,14 +81,14 @@ pub async fn run(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-async fn run_on(stage: &Stage, cluster: &CephCluster, domain: &str) -> Result<()> {
+async fn run_on(stage: &Stage, cluster: &CephCluster, domain: &str, migrations: u32) -> Result<()> {
     let step = async |host: HostId, step: &str, argument: &str| {
         script(stage, host, &format!("ceph {step} {domain} {argument}")).await
     };
     for name in ["create", "register", "start", "snapshots"] {
         step(CLIENT_HOST, name, "").await?;
     }
-    step(CLIENT_HOST, "migrate", &MIGRATIONS.to_string()).await?;
+    step(CLIENT_HOST, "migrate", &migrations.to_string()).await?;
 
     stage.log_step("all daemons of Ceph stop");
     cluster.run(&["signal", "STOP"])?;
