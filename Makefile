@@ -25,6 +25,7 @@ SYSROOT :=
 # cargo does not notice a change of the sysroot, so each glibc has its own directory.
 PACKAGE_BUILD := $(or $(CARGO_TARGET_DIR),target)$(if $(SYSROOT),/glibc-$(GLIBC))
 VERSION := $(shell sed -n '/^\[workspace.package\]/,/^\[/ s/^version = "\(.*\)"/\1/p' Cargo.toml)
+LAST_RELEASE := 07bce190
 # The demo uses an installed package of this version. Set this to another directory, or to nothing for a build from source.
 DEMO_PROGRAMS = $(if $(filter $(VERSION),$(shell /usr/bin/hostd --version 2>/dev/null)),/usr/bin)
 SCENARIOS := package(lab) and test(/^scenarios::/)
@@ -38,7 +39,7 @@ IN_PARALLEL := $(MAKE) --jobs 3
 # hostd embeds the portal bundle if it exists. Without Node.js, hostd is built without the portal.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup setup-build dependencies bundle build package demo demo-packages demo-build \
+.PHONY: help setup setup-build dependencies bundle build package package-check demo demo-packages demo-build \
 	demo-run s3-server test test-packages test-build test-run timed-lint test-rotation test-release test-lab test-ovirt \
 	test-fast lint lint-sources semver shows bench storage-model block-model history-model failover-sim fuzz-lock \
 	fuzz-check cargo-fuzz fuzz fuzz-planted clean-lab root
@@ -67,6 +68,10 @@ package: bundle ## The .deb and the .rpm for hosts, with apt and dnf metadata, i
 	$(if $(SYSROOT),hostd/packaging/sysroot/run "$(SYSROOT)") cargo build --release --target-dir "$(PACKAGE_BUILD)" $(PACKAGED) --bins
 	hostd/packaging/package --format all --glibc $(GLIBC) --deb-compression xz "$(PACKAGE_BUILD)/release" target/package
 	hostd/packaging/repository target/package
+
+# Development builds have debug assertions and the features of the tests, which can hide an error in the package's code.
+package-check: bundle
+	cargo check --release $(PACKAGED) --bins
 
 demo: ## Run a failover demo on three emulated hosts
 	@echo "demo: $(if $(DEMO_PROGRAMS),using the programs in $(DEMO_PROGRAMS); only the lab is compiled,on two cores the first run compiles for about 14 minutes)."
@@ -141,8 +146,10 @@ lint-sources:
 	portal/lint
 	.ci/lint-extra
 
-semver: ## Compare the public Rust API with each release
-	. .ci/tools.sh && need_cargo_semver_checks && python3 -B tools/semver/check.py
+# The explicit release type overrides the version numbers, by which 0.5 could break the API of 0.4.
+semver: ## Compare the API of quorate-client with the last release
+	. .ci/tools.sh && need_cargo_semver_checks && \
+		cargo-semver-checks semver-checks --package quorate-client --baseline-rev $(LAST_RELEASE) --release-type minor
 
 shows: setup build ## The long runs behind docs/development/measurements.md (over three hours)
 	for scenario in demo join guest first-boot uefi screen import netboot agent storage domains outage q35 migrate network network-debian cloud-image vlan security-groups inbound host-loss plug overcommit numa suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$scenario; done
@@ -180,11 +187,8 @@ cargo-fuzz:
 	$(SETUP) build fuzz
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked --debug cargo-fuzz
 
-fuzz: cargo-fuzz fuzz-lock ## Every fuzz target for SECONDS (60)
-	RUSTC_BOOTSTRAP=1 RUSTFLAGS= cargo fuzz build --fuzz-dir jepsen/fuzz
-	for target in $$(cargo fuzz list --fuzz-dir jepsen/fuzz); do \
-		RUSTC_BOOTSTRAP=1 RUSTFLAGS= cargo fuzz run --fuzz-dir jepsen/fuzz $$target -- -max_total_time=$(SECONDS) -print_final_stats=1 || exit 1; \
-	done
+fuzz: cargo-fuzz fuzz-lock ## Every fuzz target for SECONDS (60); ARGS=--help lists the options
+	jepsen/fuzz/run --seconds $(SECONDS) $(ARGS)
 
 fuzz-planted: cargo-fuzz fuzz-lock ## Check that the VMM's fuzz targets find planted bugs
 	jepsen/fuzz/planted/run

@@ -50,7 +50,7 @@ from_conda_or_cargo() { from_conda "$@" || from_cargo "$@"; }
 from_conda_or_debian() { from_conda "$@" || from_debian "$@"; }
 
 need_cargo_deny() { install_once cargo-deny 0.19.0 from_conda_or_cargo; }
-need_cargo_semver_checks() { install_once cargo-semver-checks 0.51.0 from_cargo; }
+need_cargo_semver_checks() { install_once cargo-semver-checks 0.52.0 from_cargo; }
 need_lychee() { install_once lychee 0.23.0 from_conda_or_cargo; }
 need_mypy() { install_once mypy 2.5.0 from_pypi; }
 need_openapi_spec_validator() { install_once openapi-spec-validator 0.9.0 from_pypi; }
