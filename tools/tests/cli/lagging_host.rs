@@ -79,8 +79,9 @@ fn a_lagging_follower_never_reports_an_acknowledged_job_as_missing_with_tun() {
     let job = leader.json("disk create data --size 1MiB --no-wait")["seq"].as_u64().unwrap();
     let waits = [format!("job wait {job}"), format!("task wait job-{job}")];
     for wait in &waits {
-        let error = follower.try_to(wait).unwrap_err();
-        assert!(error.contains("quorum") || error.contains("leader"), "{wait}: {error}");
+        let timed_out = follower.command(&format!("{wait} --timeout 1s")).output().unwrap();
+        let error = String::from_utf8_lossy(&timed_out.stderr);
+        assert!(!timed_out.status.success() && !error.contains("does not exist"), "{wait}: {error}");
     }
     route(&dir, "del");
     for wait in &waits {

@@ -153,3 +153,13 @@ fn a_write_that_changes_nothing_names_no_job() {
     }
     assert!(host.ok("disk resize data 2MiB --no-wait").contains("queued"));
 }
+
+#[test]
+fn a_wait_times_out_if_hostd_hangs() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.signal(rustix::process::Signal::STOP);
+    let waits = ["job wait 1", "task wait job-1", "backup wait 1"];
+    let running = waits.map(|wait| host.command(&format!("{wait} --timeout 1s")).spawn().unwrap());
+    assert_eq!(running.map(|mut wait| wait.wait().unwrap().code()), [Some(5); 3]);
+}

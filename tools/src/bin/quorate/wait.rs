@@ -15,6 +15,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Most storage jobs end within milliseconds, so their polls start at this interval and back off.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// A request gets this long for its response even if the wait has less time left.
+const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+
 /// The result of one poll.
 pub enum PollResult<T> {
     Done(T),
@@ -58,7 +61,11 @@ where
     let started = Instant::now();
     let mut interval = if retries { POLL_INTERVAL } else { FIRST_POLL_INTERVAL };
     loop {
-        let status = match poll().await {
+        let response = match timeout {
+            Some(timeout) => before_timeout(what, timeout, started, poll()).await?,
+            None => poll().await,
+        };
+        let status = match response {
             Ok(PollResult::Done(found)) => return Ok(found),
             Ok(PollResult::Failed(why)) => return Err(Failure::OperationFailed(why)),
             Ok(PollResult::Pending(status)) => status,
@@ -74,6 +81,17 @@ where
         tokio::time::sleep(interval).await;
         interval = (interval * 5 / 4).min(POLL_INTERVAL);
     }
+}
+
+/// Ends a request to a host that hangs, which the client would otherwise repeat beyond the timeout of the wait.
+pub async fn before_timeout<F: Future>(
+    what: &str,
+    timeout: Duration,
+    started: Instant,
+    request: F,
+) -> Result<F::Output, Failure> {
+    let limit = timeout.saturating_sub(started.elapsed()).max(RESPONSE_TIMEOUT_MIN);
+    tokio::time::timeout(limit, request).await.map_err(|_| timed_out(what, timeout, "hostd does not respond"))
 }
 
 pub fn timed_out(what: &str, timeout: Duration, status: &str) -> Failure {

@@ -119,7 +119,8 @@ fn report(before: &VmSpec, vms: &[VmView]) -> String {
         }
     }
     if !unused.is_empty() {
-        unused.insert_str(0, "\nNo VM uses these paths any more. The disks are copies, so you can delete the files:");
+        unused
+            .insert_str(0, "\nNo VM uses these paths any more. You can delete the files on the host that copied them:");
     }
     if !kept.is_empty() {
         kept.insert_str(0, "\nKeep these files, which are still in use:");

@@ -68,7 +68,7 @@ pub(super) async fn read_queued<T: DeserializeOwned>(
     match context.client.get(path, &ReadQuery { min_seq, ..ReadQuery::default() }).await {
         Err(error) if error.is_not_found() && min_seq.is_none() => {
             let latest = ReadQuery { consistency: Some(Consistency::Linearizable), ..ReadQuery::default() };
-            context.client.get_once(path, &latest).await
+            context.client.get(path, &latest).await
         }
         result => result,
     }

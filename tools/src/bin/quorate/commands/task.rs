@@ -8,6 +8,7 @@ use hostd_api::task::{TaskId, TaskState, TaskView};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 use statemachine::Seq;
+use tokio::time::Instant;
 use tools::client::ClientError;
 
 use super::Context;
@@ -50,9 +51,12 @@ async fn read(context: &Context, id: TaskId, min_seq: Option<Seq>) -> Result<Ite
 
 async fn wait_for(context: &Context, id: TaskId, timeout: Duration) -> Result<(), Failure> {
     // A wrong server fails here. Later outages are retried, because an upgrade restarts hostd.
-    let seq = read_queued::<TaskView>(context, &["v1", "tasks", &id.to_string()], None).await?.applied_seq;
+    let what = format!("task {id}");
+    let path = ["v1", "tasks", &id.to_string()];
+    let first = read_queued::<TaskView>(context, &path, None);
+    let seq = wait::before_timeout(&what, timeout, Instant::now(), first).await??.applied_seq;
     let poll = || async move { read(context, id, Some(seq)).await.map(|task| poll_result(task.item)) };
-    let task = wait::until(context.format, Wait { wait: true, timeout }, &format!("task {id}"), poll).await?;
+    let task = wait::until(context.format, Wait { wait: true, timeout }, &what, poll).await?;
     output::done(context.format, &task, &format!("task {id} is completed"))
 }
 

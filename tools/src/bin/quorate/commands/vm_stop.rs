@@ -113,8 +113,15 @@ pub(super) fn is_down(vm: &VmView, _since: Seq) -> PollResult<()> {
         status if vm.desired == DesiredView::Running => {
             PollResult::Failed(format!("VM {} was started by another command and is {status}", vm.name))
         }
-        status => PollResult::Pending(format!("status is {status}")),
+        _ => pending(vm),
     }
+}
+
+fn pending(vm: &VmView) -> PollResult<()> {
+    PollResult::Pending(match &vm.host_name {
+        Some(host) if vm.status == VmStatus::Unknown => format!("its host {host} does not respond"),
+        _ => format!("status is {}", vm.status),
+    })
 }
 
 pub(super) fn has_shut_down(vm: &VmView, since: Seq) -> PollResult<()> {
@@ -123,8 +130,8 @@ pub(super) fn has_shut_down(vm: &VmView, since: Seq) -> PollResult<()> {
 
 fn has_rebooted(vm: &VmView, since: Seq) -> PollResult<()> {
     if !vm.rebooting && vm.desired != DesiredView::Running {
-        let exit = vm.last_exit.as_ref().filter(|exit| exit.at > since).map(output::exit_line);
-        let why = exit.unwrap_or_else(|| "it was stopped by another command".to_owned());
+        let exit = vm.last_exit.as_ref().filter(|exit| exit.at > since && exit.reason != ExitReason::PoweredOff);
+        let why = exit.map_or_else(|| "it was stopped by another command".to_owned(), output::exit_line);
         return PollResult::Failed(format!("VM {} did not start again: {why}", vm.name));
     }
     if let Some(why) = shutdown_failure(vm, since) {
@@ -132,6 +139,6 @@ fn has_rebooted(vm: &VmView, since: Seq) -> PollResult<()> {
     }
     match vm.status == VmStatus::Up && vm.epoch.is_some_and(|epoch| Seq::from(epoch) > since) {
         true => PollResult::Done(()),
-        false => PollResult::Pending(format!("status is {}", vm.status)),
+        false => pending(vm),
     }
 }
