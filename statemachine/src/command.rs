@@ -727,6 +727,11 @@ pub enum Command {
         host: HostId,
         files: std::collections::BTreeMap<String, crate::state::FileIdentity>,
     },
+    /// Records the users behind a token as the log names them, its creator first.
+    TokenIssuersRecover {
+        token: TokenId,
+        issuers: Vec<crate::state::Account>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

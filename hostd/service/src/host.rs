@@ -63,7 +63,7 @@ use crate::stream::log::LogSource;
 use crate::stream::rendered::RenderedLog;
 use crate::upgrade::Upgrades;
 use crate::users::totp::TotpHandler;
-use crate::users::{DirectoryHandler, recheck};
+use crate::users::{DirectoryHandler, recheck, token_issuers};
 use crate::watchdog;
 use crate::webhooks::Webhooks;
 
@@ -206,6 +206,7 @@ impl Host {
         let sign_ins = SignIns::default();
         driver.spawn(sign_ins.audit.clone().task(member.clone()));
         driver.spawn(recheck::task(member.clone(), Duration::from_secs(config.ldap_recheck_s)));
+        driver.spawn(token_issuers::task(member.clone()));
         let import_runs = ImportRuns::new(&config.run_dir);
         driver.spawn(crate::image_refresh::task(member.clone(), config.socket_path(), import_runs.directory.clone()));
         Ok(Host {

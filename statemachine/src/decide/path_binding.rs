@@ -30,7 +30,11 @@ pub(super) fn record(
         }
         None => context.state.volumes_to_monitor(vm, host).iter().map(|it| it.place()).collect(),
     };
-    if !is_current || !files.keys().all(|path| paths.contains(path)) {
+    let is_allowed = |(path, file): (&String, &FileIdentity)| {
+        let recorded = bindings.get(path).and_then(|binding| binding.identity.as_ref());
+        paths.contains(path) && (epoch.is_some() || recorded.is_none_or(|recorded| file.may_update(recorded)))
+    };
+    if !is_current || !files.iter().all(is_allowed) {
         return Err(Rejection::StaleReport);
     }
     check_digests(files)?;
@@ -44,6 +48,9 @@ pub(super) fn record(
 }
 
 fn check_digests(files: &BTreeMap<String, FileIdentity>) -> Result<(), Rejection> {
+    if files.values().any(|file| file.backing.len() > FileIdentity::BACKING_MAX) {
+        return Err(validate::invalid("backing disks", reasons::too_many_items(&FileIdentity::BACKING_MAX)));
+    }
     let mut digests = files.values().flat_map(FileIdentity::digests);
     digests.try_for_each(|digest| validate::text("file identity", digest, DIGEST_BYTES_MAX))
 }
@@ -64,6 +71,8 @@ pub(super) fn rebind(
         return Err(Rejection::HostState { name: target.name.clone(), why: reasons::HOST_IS_WITNESS.to_owned() });
     }
     check_not_shutting_down(known)?;
+    // An adoption that is in progress would replace the chosen files with those of its own host.
+    super::storage::attach::check_idle(context.state, vm, known)?;
     if known.permit.is_some() {
         return Err(wrong_state(known, reasons::vm_may_be_running(&known.name)));
     }

@@ -15,16 +15,14 @@ use crate::names;
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{
-    Account, Directory, DirectoryProtocol, LdapFilters, Principal, Roles, Scope, Sealed, SignedInBy, TokenPurpose,
-    TokenStatus, User, UserRole,
+    Account, Directory, DirectoryProtocol, LdapFilters, Principal, Roles, Scope, Sealed, SignedInBy, TOKEN_LIMIT_LEVEL,
+    TokenPurpose, TokenStatus, User, UserRole,
 };
 
 /// Five role assignments for each VM of a full site.
 const ROLES_MAX: usize = 100_000;
 /// The feature level of [`TokenCreatorRecorded`].
 const CREATOR_LEVEL: u32 = 12;
-/// The feature level from which every host limits a token to the roles of its issuers.
-const TOKEN_LIMIT_LEVEL: u32 = 14;
 
 /// Creates or updates a user. A directory user may be configured before their first sign-in.
 pub(super) fn user_set(context: &Context<'_>, name: &Account, change: &UserChange) -> Result<Decided, Rejection> {
@@ -277,6 +275,38 @@ pub(super) fn with_creator(context: &Context<'_>, token: TokenId, mut decided: D
     let others = used.into_iter().flat_map(|used| state.issuers_of(used)).filter(|issuer| Some(*issuer) != creator);
     decided.events.extend(others.map(|user| Event::from(TokenIssuerRecorded { token, user: user.clone() })));
     decided
+}
+
+/// Adds the issuers that an earlier feature level did not record. The token is revoked if one of them has been deleted
+/// or disabled since, as it would have been then.
+pub(super) fn recover_issuers(
+    context: &Context<'_>,
+    token: TokenId,
+    issuers: &[Account],
+) -> Result<Decided, Rejection> {
+    let state = context.state;
+    if site::token(context, token)?.fault(context.clock_ms()).is_some() || state.sessions.contains(&token) {
+        return Ok(Decided::nothing());
+    }
+    let (mut known, mut events) = (state.issuers_of(token).collect::<BTreeSet<_>>(), Vec::new());
+    let mut has_former_issuer = false;
+    for issuer in issuers {
+        let is_creator = known.is_empty();
+        if known.insert(issuer) {
+            has_former_issuer |= state.users.get(issuer).is_none_or(|user| user.disabled);
+            events.push(match is_creator {
+                true => Event::from(TokenCreatorRecorded { token, user: issuer.clone() }),
+                false => Event::from(TokenIssuerRecorded { token, user: issuer.clone() }),
+            });
+        }
+    }
+    if has_former_issuer {
+        let is_its_session = |id: &TokenId| state.sessions.get(id).is_some_and(|it| it.by == SignedInBy::Token(token));
+        let valid = state.tokens.iter().filter(|(_, it)| it.status == TokenStatus::Valid).map(|(id, _)| *id);
+        let ended = valid.filter(|id| *id == token || is_its_session(id));
+        events.extend(ended.map(|token| Event::from(TokenRevoked { token })));
+    }
+    Ok(Decided::many(events))
 }
 
 /// The unrevoked tokens that these users created, directly or not, and the sessions that signed in with those tokens.

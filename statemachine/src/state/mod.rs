@@ -88,6 +88,7 @@ pub use shutdown::*;
 pub use site::*;
 pub use site_certificate::*;
 pub use suspension::*;
+pub use token_limit::TOKEN_LIMIT_LEVEL;
 pub use totp::*;
 pub use upgrade::*;
 pub use users::*;

@@ -38,6 +38,9 @@ pub struct FileIdentity {
     pub location: FileLocation,
     /// A digest of the size and of samples of the content. Only for files that the guest does not write.
     pub content: Option<String>,
+    /// Digests of the local disks below the file, or of the endpoints of its DRBD resource. They distinguish a
+    /// block-level clone, which has the same location. Empty on network storage.
+    pub backing: BTreeSet<String>,
 }
 
 /// Where a file is stored, in terms that are equal on all hosts that reach it.
@@ -87,8 +90,7 @@ impl MarkedEntry {
 }
 
 impl FileLocation {
-    /// What a running guest needs, because it has cached the file's content.
-    pub fn is_same_file(&self, other: &FileLocation) -> bool {
+    fn is_same_file(&self, other: &FileLocation) -> bool {
         use FileLocation::{Device, File};
         match (self, other) {
             (File { inode, entry, export }, File { inode: other_inode, entry: other_entry, export: other_export }) => {
@@ -104,8 +106,7 @@ impl FileLocation {
         }
     }
 
-    /// What a start needs: the same file, or one that has replaced it in the same directory.
-    pub fn is_same_entry(&self, other: &FileLocation) -> bool {
+    fn is_same_entry(&self, other: &FileLocation) -> bool {
         self.is_same_file(other) || self.entry().zip(other.entry()).is_some_and(|(own, other)| own.matches(other))
     }
 
@@ -118,12 +119,34 @@ impl FileLocation {
 }
 
 impl FileIdentity {
+    pub const BACKING_MAX: usize = 32;
+
+    /// What a running guest needs, because it has cached the file's content.
+    pub fn is_same_file(&self, other: &FileIdentity) -> bool {
+        self.location.is_same_file(&other.location) && self.shares_backing(other)
+    }
+
+    /// What a start needs: the same file, or one that has replaced it in the same directory.
+    pub fn is_same_entry(&self, other: &FileIdentity) -> bool {
+        self.location.is_same_entry(&other.location) && self.shares_backing(other)
+    }
+
+    /// Whether this may replace the record without a start. A guest may still write a file that has lost its name.
+    pub fn may_update(&self, recorded: &FileIdentity) -> bool {
+        self.content.is_some() || self.location == recorded.location
+    }
+
+    /// One common disk suffices, because a volume can grow onto further disks. An NFS client sees none of its server's.
+    fn shares_backing(&self, other: &FileIdentity) -> bool {
+        self.backing.is_empty() || other.backing.is_empty() || !self.backing.is_disjoint(&other.backing)
+    }
+
     pub(crate) fn digests(&self) -> impl Iterator<Item = &String> {
         let (id, export) = match &self.location {
             FileLocation::File { entry, export, .. } => (entry.as_ref().map(|entry| &entry.id), export.as_ref()),
             FileLocation::Device { id } => (Some(id), None),
         };
-        [id, export, self.content.as_ref()].into_iter().flatten()
+        [id, export, self.content.as_ref()].into_iter().flatten().chain(&self.backing)
     }
 }
 
@@ -166,8 +189,9 @@ impl State {
         paths.map(|path| (path, PathBinding { host: vm.last_host(), identity: None })).collect()
     }
 
-    /// The volumes that are bound to `host`, and that it reports without a start: those without an identity, and the
-    /// disks that have become read-only. After the loss of that host, only a copy of their latest content is accepted.
+    /// The volumes that are bound to `host`, and that it reports without a start, because only the record is left after
+    /// its loss: those without an identity, those that can move to other local disks, and the disks that have become
+    /// read-only.
     pub fn volumes_to_monitor(&self, id: VmId, host: HostId) -> Vec<Volume<'_>> {
         let Some(vm) = self.vms.get(&id) else { return Vec::new() };
         let bindings = self.path_bindings_of(id);
@@ -179,7 +203,10 @@ impl State {
             identity(volume).is_some() && bound.iter().all(|other| other.place() != volume.place())
         };
         let read_only: Vec<_> = read_only_volumes(&vm.spec).filter(was_written).collect();
-        bound.into_iter().filter(|volume| identity(volume) == Some(None)).chain(read_only).collect()
+        let can_change = |volume: &Volume<'_>| {
+            identity(volume).is_some_and(|file| file.is_none_or(|file| !volume.read_only && !file.backing.is_empty()))
+        };
+        bound.into_iter().filter(can_change).chain(read_only).collect()
     }
 
     /// The volumes of `spec` that `host` records before its guest opens them. Only the writer's file counts for a disk
@@ -245,6 +272,18 @@ mod tests {
                 (is_same_file, is_same_entry),
                 "{what}"
             );
+        }
+    }
+
+    #[test]
+    fn an_equal_location_on_other_disks_is_a_clone() {
+        let on = |disks: &[&str]| FileIdentity {
+            location: file((12, Some(1)), Some(("nonce", 13, Some(2))), None),
+            content: None,
+            backing: disks.iter().map(ToString::to_string).collect(),
+        };
+        for (disks, is_same) in [(&["a"][..], true), (&["a", "b"], true), (&[], true), (&["b"], false)] {
+            assert_eq!([on(&["a"]).is_same_file(&on(disks)), on(disks).is_same_entry(&on(&["a"]))], [is_same; 2]);
         }
     }
 

@@ -8,6 +8,9 @@ use std::collections::BTreeSet;
 use super::{Account, Permission, Roles, Scope, SignedInBy, State, TokenPurpose, UserRole};
 use crate::ids::TokenId;
 
+/// The feature level from which every host limits a token to the roles of its issuers.
+pub const TOKEN_LIMIT_LEVEL: u32 = 14;
+
 impl TokenPurpose {
     /// The role on the site that the purpose stands for. A join token counts as `admin`, because root on the host that
     /// joins administers the site.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use statemachine::command::{Actor, Command, PlacementCommand, PreflightFailure, VmChange, VmSpecChange};
+use statemachine::command::{
+    Actor, Command, PlacementCommand, PreflightFailure, StorageCommand, VmChange, VmSpecChange,
+};
 use statemachine::event::{VmPathsRebound, VmPathsRecorded};
 use statemachine::ids::{Epoch, HostId, VmId};
 use statemachine::rejection::Rejection;
@@ -11,12 +13,13 @@ use statemachine::state::{Disk, ExitReason, FileIdentity, FileLocation, GuestSta
 use statemachine::{Event, invariants};
 
 use crate::cluster::Cluster;
+use crate::escalation::site::{SAN, Site};
 
 const PATH: &str = "/srv/db.raw";
 
 fn files() -> BTreeMap<String, FileIdentity> {
     let location = FileLocation::Device { id: "1f".to_owned() };
-    BTreeMap::from([(PATH.to_owned(), FileIdentity { location, content: None })])
+    BTreeMap::from([(PATH.to_owned(), FileIdentity { location, content: None, backing: Default::default() })])
 }
 
 pub fn sample_events(vm: VmId, host: HostId) -> [Event; 2] {
@@ -154,6 +157,18 @@ fn a_rebind_is_rejected_if_another_admin_has_changed_the_path_since_the_files_we
     set_disk(&mut cluster, "/srv/other.raw");
     let rejection = cluster.root(rebind).unwrap_err();
     assert!(rejection.to_string().contains("has no file /srv/other.raw"), "{rejection}");
+}
+
+#[test]
+fn a_rebind_is_rejected_while_another_admin_adopts_the_files() {
+    let mut cluster = Site::new().cluster;
+    cluster.root(Cluster::define_on_disk("by-path", PATH, false)).unwrap();
+    let vm = cluster.vm("by-path");
+    let rebind = Command::VmRebind { vm, host: cluster.host(0), files: files() };
+    cluster.root(rebind.clone()).unwrap();
+    cluster.root(StorageCommand::DiskAdopt { vm, domain: Some(SAN) }.into()).unwrap();
+    let rejection = cluster.root(rebind).unwrap_err();
+    assert!(rejection.to_string().contains("(adopt by-path) is in progress"), "{rejection}");
 }
 
 #[test]

@@ -191,3 +191,29 @@ fn below_level_14_a_lost_role_revokes_the_tokens_that_older_hosts_would_accept()
     assert!(all.iter().all(|actor| is_revoked(&cluster, actor)));
     assert!(may_stop(&cluster, &operator, "web") && may_stop(&cluster, &ann, "web"));
 }
+
+#[test]
+fn a_token_from_before_level_12_follows_its_recovered_creator() {
+    for is_disabled in [false, true] {
+        let (mut cluster, ann) = site();
+        cluster.fold.state.site.as_mut().unwrap().feature_level = 11;
+        let first = token(&mut cluster, &ann, TokenPurpose::Admin);
+        let (second, browser) = (token(&mut cluster, &first, TokenPurpose::Admin), session(&mut cluster, &first));
+        let of_root = token(&mut cluster, &ROOT, TokenPurpose::Admin);
+        set_role(&mut cluster, Scope::Site, None);
+        let change = UserChange { disabled: Some(is_disabled), ..Default::default() };
+        cluster.root(Command::UserSet { user: account("ann"), change }).unwrap();
+        cluster.fold.state.site.as_mut().unwrap().feature_level = 14;
+        assert!(may_administer(&cluster, &second));
+
+        for (created, issuers) in [(&first, &["ann"][..]), (&second, &["bob", "ann"]), (&of_root, &[])] {
+            let (token, issuers) = (created.token().unwrap(), issuers.iter().map(|name| account(name)).collect());
+            let command = Command::TokenIssuersRecover { token, issuers };
+            cluster.submit(Actor::Duty(HostId(1)), HostId(1), command).unwrap();
+        }
+        for derived in [&first, &second, &browser] {
+            assert_eq!((is_limited(&cluster, derived), is_revoked(&cluster, derived)), (true, is_disabled));
+        }
+        assert!(may_administer(&cluster, &of_root));
+    }
+}

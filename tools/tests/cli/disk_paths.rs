@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use crate::site::{Host, TestDir, until};
+use crate::site::{Host, TestDir, TestMount, until};
 
 const GUEST: &str = "--firmware bios --memory 64MiB --no-nics";
 
@@ -80,6 +80,27 @@ fn with_kvm_a_vm_starts_only_on_the_file_that_it_wrote_until_it_is_rebound() {
     n1.ok("vm rebind w --host n2");
     run("", "own");
     n1.rejects("vm start w --host n1 --wait", "last used on host n2");
+}
+
+#[test]
+fn with_kvm_with_loop_a_block_level_clone_of_the_file_system_is_another_file() {
+    let dir = TestDir::new();
+    dir.sh("truncate -s 64M original.img; /sbin/mkfs.ext4 -q original.img");
+    let _original = TestMount::image(&dir, "original", "original.img");
+    let [n1, mut n2, _n3] = hosts(&dir, ["original", "clone", "original"]);
+    n1.ok(&format!("vm create w --disk id=root,path=~/images/w.raw {GUEST}"));
+    n1.ok("vm start w --host n1 --wait");
+    dir.sh("/sbin/fsfreeze -f original; cp original.img clone.img; /sbin/fsfreeze -u original");
+    let _clone = TestMount::image(&dir, "clone", "clone.img");
+    n2.restart();
+    n2.catch_up();
+    dir.sh("cmp original/.quorate-directory-id clone/.quorate-directory-id");
+
+    until("n2 is up", || n1.json("host show n2")["item"]["status"] == "Up");
+    n1.rejects("vm migrate w --to n2 --wait", "w.raw is not the file that the guest writes on host n1");
+    n1.ok("vm migrate w --to n3 --wait");
+    n1.ok("vm stop w --power-off --wait");
+    n1.rejects("vm start w --host n2 --wait", "is not the file that the VM last used on host n3");
 }
 
 #[test]

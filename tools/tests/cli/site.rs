@@ -140,12 +140,17 @@ fn spawn(home: &Path) -> Child {
 }
 
 /// A small file system on a directory of the test. It is unmounted when dropped.
-pub struct Tmpfs(PathBuf);
+pub struct TestMount(PathBuf);
 
-impl Tmpfs {
-    pub fn mount(dir: &TestDir, directory: &str, mib: u32) -> Tmpfs {
+impl TestMount {
+    pub fn image(dir: &TestDir, directory: &str, image: &str) -> TestMount {
+        dir.sh(&format!("mount --mkdir -o loop {image} {directory}"));
+        TestMount(dir.path(directory))
+    }
+
+    pub fn tmpfs(dir: &TestDir, directory: &str, mib: u32) -> TestMount {
         dir.sh(&format!("mount -t tmpfs -o size={mib}M,mode=755 quorate-test {directory}"));
-        Tmpfs(dir.path(directory))
+        TestMount(dir.path(directory))
     }
 
     pub fn free_mib(&self) -> u64 {
@@ -154,7 +159,7 @@ impl Tmpfs {
     }
 }
 
-impl Drop for Tmpfs {
+impl Drop for TestMount {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }

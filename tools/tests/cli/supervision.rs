@@ -89,7 +89,7 @@ fn the_unexpected_return_of_any_long_running_task_ends_hostd() {
                  lease power-fencing address-report fence-device-checks watchdog-client watchdog-facts planner membership spm-release \
                  placement placement-retry evacuation balancer power-saving event-retention agent liveness-probes vmm-logs serial-logs upgrade storage networks sampler ballooning ksm topology-report cpu-pinning host-devices usb-devices webhooks service-status \
                  watchdog-suspension failover-terms history-check \
-                 audit path-bindings ldap-recheck capabilities service-report tls-listener unix-listener site-certificate offsite";
+                 audit path-bindings ldap-recheck token-issuers capabilities service-report tls-listener unix-listener site-certificate offsite";
     let dir = TestDir::new();
     let mut n1 = first_host(&dir);
     n1.kill();

@@ -14,6 +14,7 @@ pub mod oidc;
 pub mod password;
 pub(crate) mod recheck;
 mod report;
+pub(crate) mod token_issuers;
 pub(crate) mod totp;
 
 use std::sync::Weak;

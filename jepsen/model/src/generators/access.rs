@@ -17,6 +17,10 @@ generators! { draw;
         => {"purpose": draw.pick(["join", "viewer"]), "secret_hash": draw.secret(), "ttl_ms": TTL_MS, "note": ""};
     "TokenRevoke" Infrastructure 2
         => {"token": draw.pick(draw.state.tokens.iter().filter(|(id, _)| !draw.state.token_users.contains(id)))?.0};
+    "TokenIssuersRecover" System 1 => {
+        "token": draw.pick(draw.state.tokens.iter().filter(|(id, _)| !draw.state.token_users.contains(id)))?.0,
+        "issuers": [user(draw)?],
+    };
     "SignIn" Infrastructure 2 => {"secret_hash": draw.secret()};
     "SignOut" Infrastructure 2, _ = signed_in(draw)? => null;
     "UserAdd" Infrastructure 3

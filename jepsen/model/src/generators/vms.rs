@@ -116,13 +116,13 @@ fn paths_report(draw: &Draw<'_>) -> Option<Value> {
     let vm = draw.state.vms.get(&id)?;
     let (permit, path) = (vm.permit?, bound_volumes(&vm.spec).next()?.place());
     draw.send_as(Actor::Host(permit.host));
-    let file = json!({"location": {"device": {"id": draw.name("wwid")}}, "content": null});
+    let file = json!({"location": {"device": {"id": draw.name("wwid")}}, "content": null, "backing": []});
     Some(json!({"host": permit.host, "vm": id, "epoch": permit.epoch, "files": {path: file}}))
 }
 
 fn rebind(draw: &Draw<'_>) -> Option<Value> {
     let vm = draw.vm_where(|_, vm| has_writable_path(vm))?;
-    let identify = |path: String| (path, json!({"location": {"device": {"id": "1f"}}, "content": null}));
+    let identify = |path: String| (path, json!({"location": {"device": {"id": "1f"}}, "content": null, "backing": []}));
     let files: serde_json::Map<_, _> = draw.state.volumes_to_rebind(vm).iter().map(|it| identify(it.place())).collect();
     Some(json!({"vm": vm, "host": draw.host()?, "files": files}))
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{add_repository, back_up, id_of, listed};
-use crate::site::{Host, TestDir, Tmpfs, until};
+use crate::site::{Host, TestDir, TestMount, until};
 
 /// The VM `db` has a raw disk of random data, which is returned.
 pub fn site_with_data(dir: &TestDir, mib: u32) -> (Host, Vec<u8>) {
@@ -19,7 +19,7 @@ pub fn site_with_data(dir: &TestDir, mib: u32) -> (Host, Vec<u8>) {
 fn with_tmpfs_a_full_or_vanished_repository_fails_the_backup_and_leaves_no_checkpoint() {
     let dir = TestDir::new();
     dir.sh("mkdir vault");
-    let _vault = Tmpfs::mount(&dir, "vault", 4);
+    let _vault = TestMount::tmpfs(&dir, "vault", 4);
     let (host, data) = site_with_data(&dir, 12);
     host.rejects("backup create db", "space");
     assert_eq!(listed(&host).len(), 0);
@@ -28,7 +28,7 @@ fn with_tmpfs_a_full_or_vanished_repository_fails_the_backup_and_leaves_no_check
 
     {
         // Hides the repository, as an unmounted share does.
-        let _empty = Tmpfs::mount(&dir, "vault", 64);
+        let _empty = TestMount::tmpfs(&dir, "vault", 64);
         host.rejects("backup create db", "vault");
         host.rejects("backup list", "vault");
         assert_eq!(dir.sh("ls -A vault"), "");
@@ -270,7 +270,7 @@ fn a_truncated_source_fails_the_backup() {
 #[test]
 fn with_tmpfs_with_fuse_a_restore_that_does_not_fit_fails_before_it_writes_or_starts_a_guest() {
     let dir = TestDir::new();
-    let (_small, _mounts) = (Tmpfs::mount(&dir, "one", 10), super::live::Mounts(&dir));
+    let (_small, _mounts) = (TestMount::tmpfs(&dir, "one", 10), super::live::Mounts(&dir));
     let (host, _) = site_with_data(&dir, 12);
     host.ok("vm create sparse --image writer.raw --firmware bios");
     host.ok("storage create small --shared ~/one");

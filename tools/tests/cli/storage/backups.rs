@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::site::{Host, TestDir, Tmpfs};
+use crate::site::{Host, TestDir, TestMount};
 
 /// The disk `db-root` has `mib` MiB of 1, 2 and 3 in the snapshots mon, tue and wed, each at another offset.
 fn site_with_three_snapshots(dir: &TestDir, mib: usize) -> (Host, Vec<Vec<u8>>) {
@@ -60,7 +60,7 @@ fn an_update_of_the_wrong_file_is_rejected_and_changes_nothing() {
 fn with_tmpfs_an_update_that_runs_out_of_space_leaves_the_last_backup() {
     let dir = TestDir::new();
     // Space for two of the three regions. The update adds two.
-    let _backups = Tmpfs::mount(&dir, "two", 10);
+    let _backups = TestMount::tmpfs(&dir, "two", 10);
     let (host, days) = site_with_three_snapshots(&dir, 4);
     host.ok("disk download db-root two/db.raw --snapshot mon");
     for snapshot in ["wed", "tue"] {

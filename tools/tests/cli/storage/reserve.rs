@@ -1,11 +1,11 @@
 //! Jobs leave the space below a domain's critical threshold to running guests.
 
 use super::guests::{GUEST, wait_for_progress};
-use crate::site::{Host, TestDir, Tmpfs, until};
+use crate::site::{Host, TestDir, TestMount, until};
 
 /// The domain `small` has 64 MiB, of which 16 are reserved. The domain `large` has the host's file system.
-fn site(dir: &TestDir) -> (Host, Tmpfs) {
-    let (tmpfs, host) = (Tmpfs::mount(dir, "one", 64), dir.site("n1"));
+fn site(dir: &TestDir) -> (Host, TestMount) {
+    let (tmpfs, host) = (TestMount::tmpfs(dir, "one", 64), dir.site("n1"));
     host.ok("storage add small --shared ~/one");
     host.ok("storage change small --critical 16MiB");
     host.ok("storage add large --shared ~/two");

@@ -17,7 +17,7 @@ use statemachine::state::{FileIdentity, FileInode, FileLocation, MarkedEntry};
 const MARKER: &str = ".quorate-directory-id";
 const MARKER_BYTES_MAX: u64 = 64;
 const SAMPLE_BYTES: u64 = 64 << 10;
-const DRBD_MAJOR: u32 = 147;
+pub(super) const DRBD_MAJOR: u32 = 147;
 /// The directories in sysfs that are above a device of iSCSI, Fibre Channel, NVMe over Fabrics, Ceph, NBD or DRBD.
 const NETWORK_TRANSPORTS: [&str; 6] = ["session", "rport-", "nvme-fabrics", "rbd", "nbd", "drbd"];
 
@@ -42,7 +42,8 @@ pub(super) fn identify(path: &Path, file_use: FileUse) -> io::Result<FileIdentit
         FileUse::Write => None,
         FileUse::Read { samples } => Some(content_digest(path, samples.into())?),
     };
-    Ok(FileIdentity { location, content })
+    let backing = super::backing::ids_below(path)?.into_iter().take(FileIdentity::BACKING_MAX);
+    Ok(FileIdentity { location, content, backing: backing.map(|id| digest(&[id.as_bytes()])).collect() })
 }
 
 fn digest(parts: &[&[u8]]) -> String {
@@ -130,7 +131,7 @@ fn locate_device(device: u64) -> io::Result<FileLocation> {
     let number = format!("{}:{}", major(device), minor(device));
     // DRBD has no ID in sysfs, and a resource has the same minor number on its nodes.
     let drbd = (major(device) == DRBD_MAJOR).then(|| format!("drbd {number}"));
-    Ok(match drbd.or_else(|| device_id(&Path::new("/sys/dev/block").join(&number))) {
+    Ok(match drbd.or_else(|| device_id(&sysfs_of(device))) {
         Some(id) => FileLocation::Device { id: digest(&[id.as_bytes()]) },
         None => {
             let boot = fs::read("/proc/sys/kernel/random/boot_id")?;
@@ -140,7 +141,7 @@ fn locate_device(device: u64) -> io::Result<FileLocation> {
 }
 
 /// The ID that the storage gives a block device, from its directory in sysfs.
-fn device_id(sysfs: &Path) -> Option<String> {
+pub(super) fn device_id(sysfs: &Path) -> Option<String> {
     let read = |name: &str| {
         let bytes = fs::read(sysfs.join(name)).ok()?;
         Some(String::from_utf8_lossy(&bytes).trim().to_owned()).filter(|text| !text.is_empty())
@@ -166,16 +167,22 @@ fn device_id(sysfs: &Path) -> Option<String> {
 
 /// Whether other hosts can reach the block device under this path at all. A local disk or volume has an ID too.
 pub(super) fn is_network_device(path: &Path) -> bool {
-    let sysfs = |device| PathBuf::from(format!("/sys/dev/block/{}:{}", major(device), minor(device)));
-    path.metadata().is_ok_and(|it| has_network_transport(&sysfs(it.rdev())))
+    path.metadata().is_ok_and(|it| has_network_transport(&sysfs_of(it.rdev())))
 }
 
-fn has_network_transport(sysfs: &Path) -> bool {
+pub(super) fn sysfs_of(device: u64) -> PathBuf {
+    PathBuf::from(format!("/sys/dev/block/{}:{}", major(device), minor(device)))
+}
+
+pub(super) fn has_network_transport(sysfs: &Path) -> bool {
     let Ok(sysfs) = sysfs.canonicalize() else { return false };
     let is_multipath = fs::read(sysfs.join("dm/uuid")).is_ok_and(|uuid| uuid.starts_with(b"mpath-"));
     let is_transport = |name: &OsStr| NETWORK_TRANSPORTS.iter().any(|it| name.as_bytes().starts_with(it.as_bytes()));
     let lower: Vec<_> = fs::read_dir(sysfs.join("slaves")).into_iter().flatten().flatten().collect();
+    // With NVMe's own multipathing, the disk is below its subsystem, which links to the controllers.
+    let mut controllers = fs::read_dir(sysfs.join("device")).into_iter().flatten().flatten();
     is_multipath
+        || controllers.any(|it| fs::read(it.path().join("transport")).is_ok_and(|kind| kind.trim_ascii() != b"pcie"))
         || sysfs.iter().any(is_transport)
         || !lower.is_empty() && lower.iter().all(|device| has_network_transport(&device.path()))
 }
@@ -207,7 +214,7 @@ mod tests {
     #[test]
     fn a_copy_of_the_directory_with_its_marker_is_another_file() {
         let dir = tempfile::tempdir().unwrap();
-        let locate = |path: &str| identify(&dir.path().join(path), FileUse::Write).unwrap().location;
+        let locate = |path: &str| identify(&dir.path().join(path), FileUse::Write).unwrap();
         sh(dir.path(), "mkdir a; echo data >a/disk; echo data >a/other");
         let original = locate("a/disk");
         assert!(original.is_same_file(&locate("a/disk")) && !original.is_same_entry(&locate("a/other")));

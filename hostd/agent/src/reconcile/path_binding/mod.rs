@@ -4,6 +4,7 @@
 //! in its preflight check, so that the scheduler avoids it, and again when it acts, because a placement can choose a
 //! host that was not queried or that lagged behind the log.
 
+mod backing;
 mod identity;
 mod peer;
 mod record;
@@ -159,8 +160,7 @@ impl<'a> PathCheck<'a> {
         recorded: Option<&FileIdentity>,
     ) -> Result<bool, String> {
         let here = identify_here(volume.path, use_of(volume), self.allowed)?;
-        let is_shared =
-            |there: &FileIdentity| here.as_ref().is_some_and(|here| here.location.is_same_entry(&there.location));
+        let is_shared = |there: &FileIdentity| here.as_ref().is_some_and(|here| here.is_same_entry(there));
         let is_here = |there: &FileIdentity| {
             is_shared(there) || volume.read_only && here.as_ref().is_some_and(|here| here.content == there.content)
         };
@@ -208,7 +208,7 @@ impl<'a> PathCheck<'a> {
         recorded: Option<&FileIdentity>,
     ) -> Result<bool, String> {
         let Some(here) = identify_here(volume.path, FileUse::Write, self.allowed)? else { return Ok(false) };
-        let is_here = |there: &FileIdentity| here.location.is_same_file(&there.location);
+        let is_here = |there: &FileIdentity| here.is_same_file(there);
         match recorded {
             Some(recorded) => Ok(is_here(recorded)),
             None if self.is_older_release(source) => shares_with_older(self.peer(source)?, volume, Some(&here)),
@@ -224,7 +224,7 @@ impl<'a> PathCheck<'a> {
         }
         let peer = self.peer(source)?;
         let Some(there) = peer.identify(volume.path, QUICK_READ)? else { return Ok(true) };
-        if here.location.is_same_file(&there.location) {
+        if here.is_same_file(&there) {
             return Ok(true);
         }
         if here.content != there.content || self.is_preflight {

@@ -71,7 +71,8 @@ pub(crate) fn record(
 }
 
 /// Identifies the files of paths that are bound to this host without an identity, as after an upgrade from release 0.4.
-/// Also follows the content of each disk that has become read-only, which an administrator can replace at any time.
+/// Also follows what an administrator can change at any time: the disks below a volume, and the content of a disk that
+/// has become read-only.
 pub(crate) fn task(cluster: Arc<dyn Cluster>, allowed: Vec<PathBuf>) -> Task {
     let folds = cluster.watch_fold();
     Task::new("path-bindings", CHECK_INTERVAL, (cluster, allowed), |(cluster, allowed)| {
@@ -94,7 +95,10 @@ async fn pass(cluster: &dyn Cluster, allowed: &[PathBuf]) -> PassResult {
         let files = tokio::task::spawn_blocking(move || paths.into_iter().filter_map(identify).collect()).await;
         let mut files: BTreeMap<String, FileIdentity> = files.map_err(|error| error.to_string())?;
         let bindings = cluster.fold().state.path_bindings_of(vm);
-        files.retain(|path, file| bindings.get(path).and_then(|binding| binding.identity.as_ref()) != Some(file));
+        files.retain(|path, file| {
+            let recorded = bindings.get(path).and_then(|binding| binding.identity.as_ref());
+            recorded.is_none_or(|recorded| file != recorded && file.may_update(recorded))
+        });
         if !files.is_empty() {
             let command = Command::ReportVmPaths { host, vm, epoch: None, files };
             result = result.and(background::report(cluster, "the disk files of a VM", command).await);

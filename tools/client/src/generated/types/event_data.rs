@@ -1204,6 +1204,9 @@ object! {
     /// What a host finds under a path.
     FileIdentity;
     location: required FileLocation,
+    /// Digests of the local disks below the file, or of the endpoints of its DRBD resource. They distinguish a
+    /// block-level clone, which has the same location. Empty on network storage.
+    backing: required Vec<String>,
     /// A digest of the size and of samples of the content. Only for files that the guest does not write.
     content: optional_nullable String,
 }

@@ -24,7 +24,7 @@ use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
 use super::guests::GUEST;
-use crate::site::{Host, TestDir, Tmpfs};
+use crate::site::{Host, TestDir, TestMount};
 
 const MIB: usize = 1 << 20;
 const DISKS: [&str; 2] = ["a", "b"];
@@ -60,7 +60,7 @@ struct World {
     is_running: bool,
     names_used: u32,
     /// One for each domain, in a test that may run guests and fill domains; otherwise empty.
-    file_systems: Vec<Tmpfs>,
+    file_systems: Vec<TestMount>,
     dir: TestDir,
 }
 
@@ -68,7 +68,7 @@ impl World {
     fn new(seed: u64, privileged: bool) -> World {
         let dir = TestDir::new();
         let mounted = DOMAINS.iter().filter(|_| privileged);
-        let file_systems = mounted.map(|domain| Tmpfs::mount(&dir, domain, DOMAIN_MIB)).collect();
+        let file_systems = mounted.map(|domain| TestMount::tmpfs(&dir, domain, DOMAIN_MIB)).collect();
         let sites = [dir.site("first"), dir.site("second")];
         for domain in DOMAINS {
             sites[0].ok(&format!("storage add {domain} --shared ~/{domain}"));
