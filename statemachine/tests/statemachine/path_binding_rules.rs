@@ -13,7 +13,7 @@ use statemachine::state::{Disk, ExitReason, FileIdentity, FileLocation, GuestSta
 use statemachine::{Event, invariants};
 
 use crate::cluster::Cluster;
-use crate::escalation::site::{SAN, Site};
+use crate::escalation::site::Site;
 
 const PATH: &str = "/srv/db.raw";
 
@@ -166,7 +166,7 @@ fn a_rebind_is_rejected_while_another_admin_adopts_the_files() {
     let vm = cluster.vm("by-path");
     let rebind = Command::VmRebind { vm, host: cluster.host(0), files: files() };
     cluster.root(rebind.clone()).unwrap();
-    cluster.root(StorageCommand::DiskAdopt { vm, domain: Some(SAN) }.into()).unwrap();
+    cluster.root(StorageCommand::DiskAdopt { vm, domain: None }.into()).unwrap();
     let rejection = cluster.root(rebind).unwrap_err();
     assert!(rejection.to_string().contains("(adopt by-path) is in progress"), "{rejection}");
 }
