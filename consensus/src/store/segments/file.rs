@@ -6,6 +6,7 @@
 //!
 //! The seal names the range, the head of the chain after it and the blake3 hash of all bytes before the seal.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,6 +23,8 @@ pub const SEGMENT_FORMAT: u16 = 1;
 pub const SUFFIX: &str = ".seg";
 /// Longest header or seal payload.
 const MAX_RECORD_LEN: usize = 1024;
+/// Counting the batches of a file from one of these cannot overflow.
+const VALID_SEQS: Range<u64> = 1..1 << 63;
 /// The distance between index marks.
 const MARK_INTERVAL_BYTES: u64 = 16 << 10;
 /// The read size while scanning for batches.
@@ -128,6 +131,9 @@ pub fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<SegmentFile, SegmentErr
     file.read_at(end, &mut record)?;
     let seal: Seal = codec::open_value(RecordKind::SegmentSeal, &record, MAX_RECORD_LEN)
         .map_err(|error| damaged(format!("its seal is unreadable: {error}")))?;
+    if ![seal.first, seal.last].iter().all(|seq| VALID_SEQS.contains(&seq.0)) {
+        return Err(damaged(format!("its seal lists the impossible batches {} to {}", seal.first, seal.last)));
+    }
     let id = SegmentId { first: seal.first, last: seal.last, bytes, hash: seal.hash };
     Ok(SegmentFile { id, head: seal.head, path: path.to_owned(), disk: disk.clone(), end })
 }
@@ -263,5 +269,24 @@ impl SegmentFile {
         let mut bytes = vec![0; len as usize];
         self.file()?.read_at(offset, &mut bytes)?;
         Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::memory_disk::MemoryDisk;
+
+    #[test]
+    fn a_seal_with_an_impossible_range_is_damage() {
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+        for (first, last, is_possible) in [(1, 1, true), (0, 1, false), (1, u64::MAX, false)] {
+            let seal = Seal { first: Seq(first), last: Seq(last), head: Head::default(), hash: [0; 32] };
+            let seal = codec::seal_value(RecordKind::SegmentSeal, &seal);
+            let path = PathBuf::from(format!("/segments/{first}-{last}"));
+            let bytes = [&seal[..], &(seal.len() as u32).to_le_bytes()].concat();
+            disk.create(&path).unwrap().write_at(0, &bytes).unwrap();
+            assert_eq!(open(&disk, &path).is_ok(), is_possible, "{first} to {last}");
+        }
     }
 }
