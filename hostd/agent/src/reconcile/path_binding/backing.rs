@@ -25,7 +25,7 @@ const DRBDSETUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Ids = BTreeSet<String>;
 
-/// Empty for storage that hosts reach over a network, whose server presents a clone only if it is told to.
+/// Empty for storage that hosts reach over a network, whose server presents a clone only by configuration.
 pub(super) fn ids_below(path: &Path) -> io::Result<Ids> {
     let metadata = path.metadata()?;
     // A secondary DRBD device cannot be opened.
@@ -55,7 +55,9 @@ fn local_disks(sysfs: &Path, machine: fn() -> Ids) -> Ids {
         return local_disks(&sysfs.join(".."), machine);
     }
     if let Some(minor) = read("dev").as_deref().and_then(|number| number.strip_prefix(&format!("{DRBD_MAJOR}:"))) {
-        return drbd_endpoints(&drbd_configuration().unwrap_or_default(), minor.trim());
+        let endpoints = drbd_endpoints(&drbd_configuration().unwrap_or_default(), minor.trim());
+        // An empty list would match every host, so a resource whose peers are unknown counts as local.
+        return if endpoints.is_empty() { machine() } else { endpoints };
     }
     if let Some(file) = read("loop/backing_file") {
         return loop_disks(Path::new(file.trim_end()), &device_id(sysfs).unwrap_or_default());
@@ -108,12 +110,14 @@ mod tests {
             echo naa.6001 >host3/session1/sdc/wwid; ln -s ../../host3/session1/sdc san/slaves
             ln -s ../../sda/sda2 ../../vdb volume/slaves
             mkdir -p map/dm map/slaves; echo mpath-35001 >map/dm/uuid; ln -s ../../sda map/slaves
+            mkdir unknown-drbd; echo 147:1048575 >unknown-drbd/dev
             mkdir -p fabric/device/nvme0; echo tcp >fabric/device/nvme0/transport; echo eui.7 >fabric/wwid";
         assert!(Command::new("sh").args(["-ec", script]).current_dir(&dir).status().unwrap().success());
         let disks = |name| Vec::from_iter(local_disks(&dir.path().join(name), || ["machine".to_owned()].into()));
         assert_eq!(disks("volume"), ["machine", "naa.5001"]);
         assert_eq!(disks("sda/sda2"), ["naa.5001"]);
         assert!(disks("san").is_empty() && disks("fabric").is_empty() && disks("tmpfs").is_empty());
+        assert_eq!(disks("unknown-drbd"), ["machine"]);
         assert_eq!(disks("map"), ["naa.5001"], "multipathd has claimed a local disk");
     }
 

@@ -254,7 +254,6 @@ impl WriteAt for ImageFile {
     }
 }
 
-// Not hidden, because rustdoc then omits its auto traits, which `make semver` compares.
 #[deprecated(note = "use `ImageFile`")]
 #[derive(Debug)]
 pub struct ImageStorage {
