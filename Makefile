@@ -123,7 +123,7 @@ root:
 	@[ -z "$(SUDO)" ] || { echo "the long suites create namespaces; run this target as root" >&2; exit 1; }
 
 test-rotation: root setup s3-server build ## The long suites whose turn it is, for at most MINUTES (12)
-	@$(PHASE) "long suites" .ci/suites rotate --minutes $(or $(MINUTES),12)
+	@$(PHASE) "long suites" .ci/suites rotate --minutes $(or $(MINUTES),12) $(ARGS)
 
 test-release: root setup s3-server build ## All long suites (.ci/suites.toml), or those named in ARGS; resumes an earlier run
 	@set -f; .ci/suites run $(ARGS)

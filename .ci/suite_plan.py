@@ -70,8 +70,8 @@ def fill(suites: list[Suite], budget_s: float) -> list[Suite]:
 
 
 def runs_per_rotation(suites: list[Suite], budget_s: float) -> int:
-    """How many runs without changed paths it takes until each suite that fits into the budget has run."""
-    runs = 0
+    """How many runs without changed paths it takes until each suite that has a duration has run."""
+    runs = sum(it.seconds is not None and it.seconds > budget_s for it in suites)
     while chosen := fill(suites, budget_s):
         suites = [it for it in suites if it not in chosen]
         runs += 1
@@ -79,13 +79,15 @@ def runs_per_rotation(suites: list[Suite], budget_s: float) -> int:
 
 
 def rotation(
-    suites: list[Suite], changed: list[str], history: list[list[str]], turn: int, budget_s: float
+    suites: list[Suite], changed: list[str], history: list[list[str]], turn: int, budget_s: float, limit_s: float
 ) -> list[Suite]:
     """Fills the budget, first with the suites whose paths changed, and in each group with those that waited longest.
 
     `history` has the names that each earlier run executed, oldest first. A suite that has waited for a full rotation
     counts as changed, because changed paths alone can fill every run. Among equals, each turn starts one suite later,
     so that a machine without a history does not always choose the same.
+
+    A suite that is longer than the budget runs alone when it is first in line, if it is within `limit_s`.
     """
     last_run = {name: number for number, names in enumerate(history, 1) for name in names}
     overdue_since = len(history) - runs_per_rotation(suites, budget_s)
@@ -93,10 +95,10 @@ def rotation(
     def is_urgent(suite: Suite) -> bool:
         return suite.is_affected_by(changed) or last_run.get(suite.name, 0) <= overdue_since
 
-    fitting = [it for it in suites if fill([it], budget_s)]
+    fitting = [it for it in suites if fill([it], max(budget_s, limit_s))]
     queue = []
     for urgent in (True, False):
         group = [it for it in fitting if is_urgent(it) == urgent]
         first = turn % max(len(group), 1)
         queue += sorted(group[first:] + group[:first], key=lambda it: last_run.get(it.name, 0))
-    return fill(queue, budget_s)
+    return queue[:1] if queue and not fill(queue[:1], budget_s) else fill(queue, budget_s)

@@ -40,6 +40,10 @@ class Table(unittest.TestCase):
         listed = [word for it in SUITES if "ovirt/run" in it.command for word in it.command.split()[2:]]
         self.assertCountEqual(listed, [it.stem for it in ROOT.glob("tools/tests/ovirt/test_*.py")])
 
+    def test_the_rotation_reaches_every_suite(self):
+        listed = subprocess.check_output([ROOT / ".ci/suites", "list"], text=True)
+        self.assertNotIn("not in the rotation", listed)
+
     def test_every_path_and_capability_exists(self):
         capabilities = runpy.run_path(str(ROOT / ".config/test-filter"))["requirements"]()
         self.assertEqual([it for suite in SUITES for it in suite.needs if it not in capabilities], [])
@@ -56,7 +60,7 @@ class Rotation(unittest.TestCase):
             for changed in (set(), set(rng.sample(sorted(fitting), 3))):
                 first = set()
                 for turn in range(len(suites)):
-                    chosen = rotation(suites, [f"{name}/file" for name in changed], [], turn, 720)
+                    chosen = rotation(suites, [f"{name}/file" for name in changed], [], turn, 720, 720)
                     names = [it.name for it in chosen]
                     left = 720 - sum(it.seconds for it in chosen)
                     self.assertGreaterEqual(left, 0)
@@ -68,13 +72,15 @@ class Rotation(unittest.TestCase):
     def test_changed_paths_in_every_run_starve_no_suite(self):
         for seed in range(30):
             rng = random.Random(seed)
-            suites = [Suite(f"s{n}", "true", [f"s{n}/"], seconds=rng.randint(1, 600)) for n in range(30)]
+            suites = [Suite(f"s{n}", "true", [f"s{n}/"], seconds=rng.randint(1, 900)) for n in range(30)]
             changed = [f"s{n}/file" for n in range(10)]
             history = []
             # One rotation until a suite is overdue, one until its turn, and a margin for the order of filling.
             window = 2 * runs_per_rotation(suites, 720) + 3
             for _ in range(3 * window):
-                history.append([it.name for it in rotation(suites, changed, history, rng.randrange(1000), 720)])
+                chosen = rotation(suites, changed, history, rng.randrange(1000), 720, 900)
+                self.assertTrue(len(chosen) == 1 or sum(it.seconds for it in chosen) <= 720)
+                history.append([it.name for it in chosen])
             self.assertIn(history[0][0], [f"s{n}" for n in range(10)])
             for start in range(2 * window):
                 self.assertEqual(len(set().union(*history[start : start + window])), len(suites), (seed, start))
@@ -147,6 +153,12 @@ class Runner(unittest.TestCase):
         self.assertEqual([self.suites("rotate")[0] for _ in range(3)], [0, 0, 0])
         ran = (self.root / "target/ran").read_text()
         self.assertEqual((ran[0], sorted(ran[1:])), (ran[1], list("abc")))
+
+    def test_a_longer_suite_waits_for_a_run_that_has_the_time(self):
+        self.table(a="printf a >>target/ran", more="seconds = 1000")
+        self.assertIn("they take too long: a", self.suites("rotate", "--longest", "16")[1])
+        self.assertFalse((self.root / "target/ran").exists())
+        self.assertIn("1 passed", self.suites("rotate", "--longest", "17")[1])
 
     def test_only_a_release_runs_a_suite_in_full(self):
         self.table(a="printf s >>target/ran", more="full = 'printf f >>target/ran'\nseconds = 1")
