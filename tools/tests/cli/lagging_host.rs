@@ -83,6 +83,10 @@ fn a_lagging_follower_never_reports_an_acknowledged_job_as_missing_with_tun() {
         let error = String::from_utf8_lossy(&timed_out.stderr);
         assert!(!timed_out.status.success() && !error.contains("does not exist"), "{wait}: {error}");
     }
+    for show in [format!("job show {job}"), format!("task show job-{job}")] {
+        let error = follower.try_to(&show).unwrap_err();
+        assert!(!error.contains("does not exist"), "{show}: {error}");
+    }
     route(&dir, "del");
     for wait in &waits {
         until(wait, || follower.try_to(wait).is_ok());

@@ -13,7 +13,7 @@ use statemachine::Seq;
 use statemachine::storage::Progress;
 use tools::client::ClientError;
 
-use super::Context;
+use super::{Context, listed};
 use crate::args::{Follow, JobCommand};
 use crate::exit::Failure;
 use crate::output;
@@ -21,7 +21,7 @@ use crate::wait::{PollResult, spinner, until_ended};
 
 pub async fn run(context: &Context, command: JobCommand) -> Result<(), Failure> {
     match command {
-        JobCommand::Show { job } => super::listed::show::<JobView>(context, &job).await,
+        JobCommand::Show { job } => show(context, &job).await,
         JobCommand::List { all } => {
             let mut jobs: List<JobView> = context.client.get(&["v1", "jobs"], &()).await?;
             jobs.items.retain(|job| all || !job.is_over());
@@ -35,6 +35,16 @@ pub async fn run(context: &Context, command: JobCommand) -> Result<(), Failure> 
             output::done(context.format, &cancel(context, job).await?, &format!("job {job} has ended"))
         }
     }
+}
+
+async fn show(context: &Context, job: &str) -> Result<(), Failure> {
+    let item = match (listed::find::<JobView>(context, job).await, job.trim_start_matches("job-").parse::<u64>()) {
+        (Err(missing @ Failure::NotFound(_)), Ok(id)) => read_queued(context, &["v1", "jobs", &id.to_string()], None)
+            .await
+            .map_err(|error| if error.is_not_found() { missing } else { error.into() }),
+        (item, _) => item,
+    };
+    listed::show_item(context, item?)
 }
 
 pub async fn cancel(context: &Context, job: u64) -> Result<WriteResponse, Failure> {

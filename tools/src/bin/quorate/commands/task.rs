@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use hostd_api::display::printable;
-use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::read::List;
 use hostd_api::task::{TaskId, TaskState, TaskView};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
-use statemachine::Seq;
 use tokio::time::Instant;
-use tools::client::ClientError;
 
 use super::Context;
 use super::job::{confirm, read_queued};
@@ -37,7 +35,7 @@ pub async fn run(context: &Context, command: TaskCommand) -> Result<(), Failure>
 }
 
 async fn show(context: &Context, id: TaskId) -> Result<(), Failure> {
-    let mut task = read(context, id, None).await?;
+    let mut task = read_queued::<TaskView>(context, &["v1", "tasks", &id.to_string()], None).await?;
     if context.format == Format::Table {
         let names = super::events::host_names(context).await;
         task.item.actor = task.item.actor.map(|actor| names.actor(&actor));
@@ -45,17 +43,13 @@ async fn show(context: &Context, id: TaskId) -> Result<(), Failure> {
     output::show(context.format, &task)
 }
 
-async fn read(context: &Context, id: TaskId, min_seq: Option<Seq>) -> Result<Item<TaskView>, ClientError> {
-    context.client.get(&["v1", "tasks", &id.to_string()], &ReadQuery { min_seq, ..ReadQuery::default() }).await
-}
-
 async fn wait_for(context: &Context, id: TaskId, timeout: Duration) -> Result<(), Failure> {
     // A wrong server fails here. Later outages are retried, because an upgrade restarts hostd.
     let what = format!("task {id}");
-    let path = ["v1", "tasks", &id.to_string()];
-    let first = read_queued::<TaskView>(context, &path, None);
+    let path = &["v1", "tasks", &id.to_string()];
+    let first = read_queued::<TaskView>(context, path, None);
     let seq = wait::before_timeout(&what, timeout, Instant::now(), first).await??.applied_seq;
-    let poll = || async move { read(context, id, Some(seq)).await.map(|task| poll_result(task.item)) };
+    let poll = || async move { read_queued(context, path, Some(seq)).await.map(|task| poll_result(task.item)) };
     let task = wait::until(context.format, Wait { wait: true, timeout }, &what, poll).await?;
     output::done(context.format, &task, &format!("task {id} is completed"))
 }

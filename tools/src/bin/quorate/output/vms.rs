@@ -301,7 +301,7 @@ impl Show for VmDetails {
             table.field("suspended", format!("on host {}{file}", suspension.host_name));
         }
         if !vm.bound_hosts.is_empty() {
-            table.field("disk paths", format!("bound to the files of host {}", vm.bound_hosts.join(", ")));
+            table.field("disk paths", format!("the files that host {} reaches", vm.bound_hosts.join(", ")));
         }
         if let Some(timeout_s) = vm.shutdown_timeout_s {
             let timeout = crate::wait::format_duration(std::time::Duration::from_secs(timeout_s.into()));
