@@ -731,6 +731,8 @@ pub enum Command {
     TokenIssuersRecover {
         token: TokenId,
         issuers: Vec<crate::state::Account>,
+        /// One of them was deleted or disabled after the token's creation, even if a user of that name is active now.
+        was_issuer_removed: bool,
     },
 }
 

@@ -41,7 +41,8 @@ command_table! {
     TokenCreate { purpose, secret_hash, ttl_ms, note }: level 1 max(purpose.feature_level()), role Admin
         => site::token_create(context, *purpose, secret_hash, *ttl_ms, note);
     TokenRevoke { token }: level 1, role Admin => site::token_revoke(context, *token);
-    TokenIssuersRecover { token, issuers }: level 14, role Leader => users::recover_issuers(context, *token, issuers);
+    TokenIssuersRecover { token, issuers, was_issuer_removed }: level 14, role Leader
+        => users::recover_issuers(context, *token, issuers, *was_issuer_removed);
     SignIn { secret_hash }: level 9, role Authenticated => session::sign_in(context, secret_hash);
     SignOut: level 9, role Authenticated => session::sign_out(context);
     UserSignIn { secret_hash, proof }: level 10, role SignedOutUser => users::sign_in(context, secret_hash, proof);

@@ -283,13 +283,14 @@ pub(super) fn recover_issuers(
     context: &Context<'_>,
     token: TokenId,
     issuers: &[Account],
+    was_issuer_removed: bool,
 ) -> Result<Decided, Rejection> {
     let state = context.state;
     if site::token(context, token)?.fault(context.clock_ms()).is_some() || state.sessions.contains(&token) {
         return Ok(Decided::nothing());
     }
     let (mut known, mut events) = (state.issuers_of(token).collect::<BTreeSet<_>>(), Vec::new());
-    let mut has_former_issuer = false;
+    let mut has_former_issuer = was_issuer_removed;
     for issuer in issuers {
         let is_creator = known.is_empty();
         if known.insert(issuer) {

@@ -192,7 +192,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::ReportOverlay { host, boot, status: Box::default() },
         Command::ReportFirewallRestored { host },
         Command::ReportCapabilities { host, boot, capabilities: Vec::new() },
-        Command::TokenIssuersRecover { token: TokenId(1), issuers: Vec::new() },
+        Command::TokenIssuersRecover { token: TokenId(1), issuers: Vec::new(), was_issuer_removed: false },
         Command::ReportVmPaths { host, vm, epoch: None, files: Default::default() },
         Command::VmRebind { vm, host, files: Default::default() },
         Command::ReportTopology { host, boot, topology: Default::default() },

@@ -194,7 +194,7 @@ fn below_level_14_a_lost_role_revokes_the_tokens_that_older_hosts_would_accept()
 
 #[test]
 fn a_token_from_before_level_12_follows_its_recovered_creator() {
-    for is_disabled in [false, true] {
+    for (is_disabled, was_replaced) in [(false, false), (true, false), (false, true)] {
         let (mut cluster, ann) = site();
         cluster.fold.state.site.as_mut().unwrap().feature_level = 11;
         let first = token(&mut cluster, &ann, TokenPurpose::Admin);
@@ -207,12 +207,16 @@ fn a_token_from_before_level_12_follows_its_recovered_creator() {
         assert!(may_administer(&cluster, &second));
 
         for (created, issuers) in [(&first, &["ann"][..]), (&second, &["bob", "ann"]), (&of_root, &[])] {
+            let was_issuer_removed = was_replaced && !issuers.is_empty();
             let (token, issuers) = (created.token().unwrap(), issuers.iter().map(|name| account(name)).collect());
-            let command = Command::TokenIssuersRecover { token, issuers };
+            let command = Command::TokenIssuersRecover { token, issuers, was_issuer_removed };
             cluster.submit(Actor::Duty(HostId(1)), HostId(1), command).unwrap();
         }
         for derived in [&first, &second, &browser] {
-            assert_eq!((is_limited(&cluster, derived), is_revoked(&cluster, derived)), (true, is_disabled));
+            assert_eq!(
+                (is_limited(&cluster, derived), is_revoked(&cluster, derived)),
+                (true, is_disabled || was_replaced)
+            );
         }
         assert!(may_administer(&cluster, &of_root));
     }

@@ -20,6 +20,7 @@ generators! { draw;
     "TokenIssuersRecover" System 1 => {
         "token": draw.pick(draw.state.tokens.iter().filter(|(id, _)| !draw.state.token_users.contains(id)))?.0,
         "issuers": [user(draw)?],
+        "was_issuer_removed": draw.one_in(4),
     };
     "SignIn" Infrastructure 2 => {"secret_hash": draw.secret()};
     "SignOut" Infrastructure 2, _ = signed_in(draw)? => null;
