@@ -15,6 +15,9 @@ use crate::support::{TestVm, wait_for};
 
 /// The guest has about 2 MiB of non-zero memory and rewrites it continuously.
 const MIB: u64 = 1 << 20;
+/// A guest that gets little CPU time writes less than a copy sends, so the copy ends early. A test that needs several
+/// rounds then tries again, with its rate divided by the next of these.
+const SLOWDOWNS: [u64; 4] = [1, 2, 4, 8];
 
 fn limits(bytes_per_second: u64) -> LiveLimits {
     LiveLimits { downtime_ms: 10, bytes_per_second: Some(bytes_per_second), timeout_ms: None }
@@ -38,6 +41,18 @@ fn wait_save_end(vm: &TestVm) -> SaveStatus {
         let saving = client.status().saving.unwrap();
         (saving.state != SaveState::Saving).then_some(saving)
     })
+}
+
+/// Repeats `attempt` with each of the [`SLOWDOWNS`] while it returns `None`.
+fn with_slower_copies<T>(vm: &TestVm, mut attempt: impl FnMut(u64) -> Option<T>) -> T {
+    let result = SLOWDOWNS.into_iter().find_map(|slowdown| {
+        attempt(slowdown).or_else(|| {
+            assert!(vm.client().request(Call::GoOn { migration: 9 }).error.is_none());
+            assert_keeps_running(vm);
+            None
+        })
+    });
+    result.expect("the guest writes faster than the slowest copy sends")
 }
 
 fn letters(vm: &TestVm) -> String {
@@ -95,20 +110,22 @@ fn busy_guest_is_throttled_and_migrates_intact() {
     let mut vm = source("q");
     vm.start();
     vm.wait_console("bcd");
-    let mut watcher = vm.client();
-    let stream = copy(&vm, limits(4 * MIB));
-    wait_for("pre-copy to start", || {
-        let status = watcher.status();
-        let saving = status.saving.unwrap();
-        // The guest must still be running during these rounds.
-        (saving.round >= 2 && status.run == RunState::Running && saving.dirty_bytes_per_second > 0).then_some(())
+    let saved = with_slower_copies(&vm, |slowdown| {
+        let mut watcher = vm.client();
+        let stream = copy(&vm, limits(4 * MIB / slowdown));
+        let ran_in_later_round = wait_for("the second round or the end of the copy", || {
+            let status = watcher.status();
+            let saving = status.saving.unwrap();
+            let is_busy = saving.round >= 2 && status.run == RunState::Running && saving.dirty_bytes_per_second > 0;
+            (is_busy || saving.state != SaveState::Saving).then_some(is_busy)
+        });
+        watcher.wait_notice(|notice| *notice == Notice::Paused { reason: PauseReason::Saved, quiesced: false });
+        let saved = stream.join().unwrap();
+        let saving = wait_save_end(&vm);
+        assert!(saving.state == SaveState::Saved && saving.downtime_us > 0, "{saving:?}");
+        let was_throttled = saving.round >= 3 && saving.throttle_percent >= 20 && saving.pages_sent > 3 * 512;
+        (ran_in_later_round && was_throttled).then_some(saved)
     });
-    watcher.wait_notice(|notice| *notice == Notice::Paused { reason: PauseReason::Saved, quiesced: false });
-    let saved = stream.join().unwrap();
-    let saving = wait_save_end(&vm);
-    assert_eq!(saving.state, SaveState::Saved, "{saving:?}");
-    assert!(saving.round >= 3 && saving.throttle_percent >= 20, "{saving:?}");
-    assert!(saving.pages_sent > 3 * 512 && saving.downtime_us > 0, "{saving:?}");
     let second = restore_and_verify(&saved, &vm, "q");
 
     // Migrate again, from a process that received the guest by migration.
@@ -126,12 +143,14 @@ fn timed_out_copy_leaves_the_guest_running() {
     let mut vm = source("q");
     vm.start();
     vm.wait_console("bcd");
-    let stream = copy(&vm, LiveLimits { timeout_ms: Some(1500), ..limits(4 * MIB) });
-    let saving = wait_save_end(&vm);
-    assert_eq!((saving.state, saving.throttle_percent), (SaveState::Failed, 0));
-    assert!(saving.error.clone().unwrap().contains("within 1 second"), "{saving:?}");
-    assert!(saving.round >= 2, "{saving:?}");
-    stream.join().unwrap();
+    let (saving, timeout_s) = with_slower_copies(&vm, |slowdown| {
+        let timeout_ms = 1500 * slowdown;
+        copy(&vm, LiveLimits { timeout_ms: Some(timeout_ms), ..limits(4 * MIB / slowdown) }).join().unwrap();
+        let saving = wait_save_end(&vm);
+        (saving.state == SaveState::Failed && saving.round >= 2).then_some((saving, timeout_ms / 1000))
+    });
+    assert_eq!(saving.throttle_percent, 0);
+    assert!(saving.error.clone().unwrap().contains(&format!("within {timeout_s} second")), "{saving:?}");
     let mut client = vm.client();
     assert_eq!(client.status().run, RunState::Running);
     assert_keeps_running(&vm);
@@ -197,17 +216,20 @@ fn a_guest_resets_and_ends_in_the_middle_of_a_copy() {
 
 /// Migrates a guest that keeps writing to four stripes, and lets it verify each of its pages on the target.
 fn migrate_busy_guest(count: u16, compression: Compression, bytes_per_second: u64) -> SaveStatus {
-    let (mut first, mut second) = (source("s"), target("s"));
-    first.start().wait_console("bcd");
-    second.start();
-    let _link = channels::migrate(&first, &second, count, compression, limits(bytes_per_second));
-    let saving = wait_save_end(&first);
-    assert_eq!((saving.state, saving.migration), (SaveState::Saved, Some(MIGRATION)), "{saving:?}");
-    assert_eq!((saving.pages_done, saving.remaining_bytes), (saving.pages_total, 0));
-    assert!(saving.round >= 2, "the guest must write during pre-copy: {saving:?}");
-    assert_eq!(channels::wait_loaded(&second), saving.bytes_sent);
-    run_and_verify(&first, &second);
-    saving
+    let migrate = |slowdown: u64| {
+        let (mut first, mut second) = (source("s"), target("s"));
+        first.start().wait_console("bcd");
+        second.start();
+        let limits = limits((bytes_per_second / slowdown).max(64 << 10));
+        let _link = channels::migrate(&first, &second, count, compression, limits);
+        let saving = wait_save_end(&first);
+        assert_eq!((saving.state, saving.migration), (SaveState::Saved, Some(MIGRATION)), "{saving:?}");
+        assert_eq!((saving.pages_done, saving.remaining_bytes), (saving.pages_total, 0));
+        assert_eq!(channels::wait_loaded(&second), saving.bytes_sent);
+        run_and_verify(&first, &second);
+        saving
+    };
+    SLOWDOWNS.into_iter().map(migrate).find(|saving| saving.round >= 2).expect("the guest writes during pre-copy")
 }
 
 #[test]
