@@ -67,9 +67,12 @@ fn a_port_scan_adds_few_entries_and_hides_no_drop_of_another_nic() {
     ["web", "other"].into_iter().for_each(|vm| site.set_groups(vm, &["closed"]));
     flush(&peer, &web, [10, 9, 0, 2].into());
     let (scanner, start) = (peer.udp("0.0.0.0:0"), Instant::now());
-    (1000..2000).chain([1000]).for_each(|port| _ = scanner.send_to(b"scan", ("10.9.0.2", port)).unwrap());
+    // A tap queues 1000 packets, and loses the rest if its reader waits for a CPU.
+    for batch in Vec::from_iter((1000..2000).chain([1000])).chunks(200) {
+        batch.iter().for_each(|port| _ = scanner.send_to(b"scan", ("10.9.0.2", *port)).unwrap());
+        flush(&peer, &web, [10, 9, 0, 2].into());
+    }
     scanner.send_to(b"request", "10.9.0.3:53").unwrap();
-    flush(&peer, &web, [10, 9, 0, 2].into());
     flush(&peer, &other, [10, 9, 0, 3].into());
     let mut inbound =
         |vm| Vec::from_iter(read(&mut site, vm).into_iter().filter(|it| it.direction == TrafficDirection::In));
