@@ -66,10 +66,13 @@ fn with_kvm_a_vm_starts_only_on_the_file_that_it_wrote_until_it_is_rebound() {
         n2.catch_up();
     };
     run(" --host n3", "shared");
+    let other_file = "is not the file that the VM last used on host n3";
+    // The preflight checks of the start may have created one.
+    dir.sh("rm -f own/.quorate-directory-id");
+    n2.rejects("disk adopt w --dry-run", other_file);
+    assert_eq!(fs::read_dir(dir.path("own")).unwrap().count(), 1, "the dry run has left a file");
+    n2.rejects("disk adopt w", other_file);
     n1.rejects("vm start w --host n2 --wait", "quorate vm rebind w --host n2");
-    for options in ["", " --dry-run"] {
-        n2.rejects(&format!("disk adopt w{options}"), "is not the file that the VM last used on host n3");
-    }
     assert_eq!(n1.json("vm show w")["item"]["bound_hosts"], json!(["n3"]));
     // The record suffices when the writer is gone.
     n3.kill();

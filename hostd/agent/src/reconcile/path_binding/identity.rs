@@ -29,6 +29,8 @@ pub(super) enum FileUse {
     Read {
         samples: u16,
     },
+    /// Like `Write`, for a dry run: a directory without a marker gets none.
+    WouldWrite,
 }
 
 /// `path` must be canonical.
@@ -39,7 +41,7 @@ pub(super) fn identify(path: &Path, file_use: FileUse) -> io::Result<FileIdentit
         false => locate_file(path, file_use == FileUse::Write)?,
     };
     let content = match file_use {
-        FileUse::Write => None,
+        FileUse::Write | FileUse::WouldWrite => None,
         FileUse::Read { samples } => Some(content_digest(path, samples.into())?),
     };
     let backing = super::backing::ids_below(path)?.into_iter().take(FileIdentity::BACKING_MAX);
@@ -63,15 +65,22 @@ fn inode_of(metadata: &Metadata) -> FileInode {
 fn locate_file(path: &Path, creates_marker: bool) -> io::Result<FileLocation> {
     // Unlike `stat`, `open` revalidates what an NFS client has cached.
     let inode = inode_of(&File::open(path)?.metadata()?);
-    let mount_of = |path: &Path| statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).map(|it| it.stx_mnt_id);
-    let (directory, mount) = (directory_of(path), mount_of(path)?);
     // The directory proves nothing about a file that is mounted into it.
-    let marker = if mount == mount_of(directory)? { read_marker(directory, creates_marker)? } else { None };
+    let marker = if is_mount_point(path)? { None } else { read_marker(directory_of(path), creates_marker)? };
     let name = path.file_name().unwrap_or_default().as_bytes();
     let entry = marker.map(|(nonce, marker)| MarkedEntry { id: digest(&[&nonce, name]), marker });
     let mounts = fs::read("/proc/self/mountinfo").unwrap_or_default();
-    let export = export_of(&String::from_utf8_lossy(&mounts), mount).map(|source| digest(&[source.as_bytes()]));
+    let export =
+        export_of(&String::from_utf8_lossy(&mounts), mount_of(path)?).map(|source| digest(&[source.as_bytes()]));
     Ok(FileLocation::File { inode, entry, export })
+}
+
+fn mount_of(path: &Path) -> io::Result<u64> {
+    Ok(statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id)
+}
+
+pub(super) fn is_mount_point(path: &Path) -> io::Result<bool> {
+    Ok(mount_of(path)? != mount_of(directory_of(path))?)
 }
 
 /// `None` if there is no marker and this host cannot create one.

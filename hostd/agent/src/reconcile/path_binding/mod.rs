@@ -62,7 +62,7 @@ pub fn files_for_rebind(
 
 /// What the job of `disk adopt` checks on this host, for a dry run. Blocks like a [`PathCheck`].
 pub fn check_adoption(cluster: &dyn Cluster, allowed: &[PathBuf], vm: VmId) -> Result<(), String> {
-    let check = PathCheck::new(cluster, allowed, vm);
+    let check = PathCheck { is_dry_run: true, ..PathCheck::new(cluster, allowed, vm) };
     let Some(mut spec) = check.fold.state.vms.get(&vm).map(|vm| VmSpec::clone(&vm.spec)) else { return Ok(()) };
     spec.disks.retain(|disk| !disk.read_only && !disk.shareable);
     check.before_open(&spec)
@@ -76,11 +76,12 @@ pub(crate) struct PathCheck<'a> {
     allowed: &'a [PathBuf],
     vm: VmId,
     is_preflight: bool,
+    is_dry_run: bool,
 }
 
 impl<'a> PathCheck<'a> {
     pub fn new(cluster: &'a dyn Cluster, allowed: &'a [PathBuf], vm: VmId) -> PathCheck<'a> {
-        PathCheck { cluster, fold: cluster.fold(), allowed, vm, is_preflight: false }
+        PathCheck { cluster, fold: cluster.fold(), allowed, vm, is_preflight: false, is_dry_run: false }
     }
 
     pub fn for_preflight(self) -> PathCheck<'a> {
@@ -159,12 +160,20 @@ impl<'a> PathCheck<'a> {
         is_now_read_only: bool,
         recorded: Option<&FileIdentity>,
     ) -> Result<bool, String> {
-        let here = identify_here(volume.path, use_of(volume), self.allowed)?;
+        let file_use = if self.is_dry_run && !volume.read_only { FileUse::WouldWrite } else { use_of(volume) };
+        let here = identify_here(volume.path, file_use, self.allowed)?;
+        let is_unmarked = matches!(here, Some(FileIdentity { location: FileLocation::File { entry: None, .. }, .. }));
+        if file_use == FileUse::WouldWrite
+            && is_unmarked
+            && self.peer(writer).is_ok_and(|peer| peer.would_see_new_marker(Path::new(volume.path)))
+        {
+            return Ok(true);
+        }
         let is_shared = |there: &FileIdentity| here.as_ref().is_some_and(|here| here.is_same_entry(there));
         let is_here = |there: &FileIdentity| {
             is_shared(there) || volume.read_only && here.as_ref().is_some_and(|here| here.content == there.content)
         };
-        let query = || self.peer(writer)?.identify(volume.path, use_of(volume));
+        let query = || self.peer(writer)?.identify(volume.path, file_use);
         match recorded {
             Some(recorded) if is_shared(recorded) => return Ok(true),
             // An administrator may have replaced the writer's file since it was recorded.

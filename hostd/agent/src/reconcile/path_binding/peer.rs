@@ -98,13 +98,24 @@ impl Peer<'_> {
     /// Whether the host sees a file that this one creates next to `path`. If none can be created, only the type of the
     /// file system is known.
     pub fn shares_directory_of(&self, path: &Path) -> Result<bool, String> {
-        let path = if path.is_symlink() { path.canonicalize().map_err(|it| it.to_string())? } else { path.to_owned() };
+        let path = follow_link(path).map_err(|it| it.to_string())?;
         match Probe::create(directory_of(&path)) {
             Ok(probe) => self.has_file(&probe.path),
             Err(_) if is_on_network_storage(&path) => Ok(true),
             Err(error) => Err(format!("cannot create a file in its directory: {error}")),
         }
     }
+
+    /// Whether a marker that this host created for `path` would show that both have the same file.
+    pub fn would_see_new_marker(&self, path: &Path) -> bool {
+        let Ok(path) = follow_link(path) else { return false };
+        identity::is_mount_point(&path).is_ok_and(|is_mounted| !is_mounted)
+            && Probe::create(directory_of(&path)).is_ok_and(|probe| self.has_file(&probe.path) == Ok(true))
+    }
+}
+
+fn follow_link(path: &Path) -> std::io::Result<PathBuf> {
+    if path.is_symlink() { path.canonicalize() } else { Ok(path.to_owned()) }
 }
 
 pub(super) fn is_on_network_storage(path: &Path) -> bool {
