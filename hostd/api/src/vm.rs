@@ -203,15 +203,22 @@ pub struct VmStop {
     /// The seconds after which a shutdown fails and the guest keeps running. Default: `shutdown_ms` of its host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_s: Option<u32>,
-    /// Starts the VM again after its shutdown, like `POST /v1/vms/{id}/reboot`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub reboot: bool,
 }
 
 impl VmStop {
     pub fn new(mode: StopMode) -> VmStop {
-        VmStop { mode, timeout_s: None, reboot: false }
+        VmStop { mode, timeout_s: None }
     }
+}
+
+/// `POST /v1/vms/{id}/reboot`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct VmRebootQuery {
+    /// The seconds after which the shutdown fails and the guest keeps running. Default: `shutdown_ms` of its host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_s: Option<u32>,
 }
 
 fn shutdown() -> StopMode {

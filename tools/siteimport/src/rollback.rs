@@ -97,7 +97,7 @@ impl<S: Source> Run<'_, S> {
         let forced = self.options.power_off.then_some((StopMode::PowerOff, POWER_OFF_TIMEOUT));
         for (mode, timeout) in [(StopMode::Shutdown, self.options.shutdown_timeout)].into_iter().chain(forced) {
             let timeout_s = u32::try_from(timeout.as_secs()).ok().filter(|_| mode == StopMode::Shutdown);
-            self.target.client.vm_stop(&claim.vm.to_string(), &VmStop { timeout_s, ..VmStop::new(mode) }).await?;
+            self.target.client.vm_stop(&claim.vm.to_string(), &VmStop { mode, timeout_s }).await?;
             let deadline = Instant::now() + timeout;
             loop {
                 if self.target.vm(claim.vm).await?.host.is_none() {

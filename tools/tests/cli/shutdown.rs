@@ -41,8 +41,8 @@ fn with_kvm_with_seabios_a_stop_that_times_out_fails_and_never_cuts_the_power() 
     host.rejects("vm delete patient", "it is shutting down");
     assert!(host.ok("vm show patient").contains("fails after 10"));
 
-    for verb in ["reboot", "stop"] {
-        host.rejects(&format!("vm {verb} late --wait"), "is still running");
+    for arguments in ["reboot late --timeout 1s", "reboot late", "stop late"] {
+        host.rejects(&format!("vm {arguments} --wait"), "is still running");
         let late = show(&host, "late");
         assert_eq!([&late["status"], &late["run_strategy"]], ["Up", "Always"]);
         assert_eq!(late["epoch"], epoch);
@@ -53,6 +53,10 @@ fn with_kvm_with_seabios_a_stop_that_times_out_fails_and_never_cuts_the_power() 
     assert!(task["started"].is_string() && task["started"] != task["ended"], "{task}");
     assert_eq!(host.ok("events --from oldest").matches("Start of VM late requested").count(), starts);
     host.rejects("vm stop patient --wait --timeout 1s", "another request has set the timeout to 10");
+    host.rejects("vm reboot patient --wait --timeout 1s", "patient");
+    until("the audit record has the action that was requested", || {
+        host.ok("events --from oldest --kind RequestFailed").contains("reboot VM patient")
+    });
 
     // The timeout of the host has passed twice by now.
     finish_shutdown(&dir, "patient");

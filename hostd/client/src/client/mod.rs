@@ -193,7 +193,7 @@ impl Client {
 
     pub async fn delete<T: DeserializeOwned>(&self, path: &[&str]) -> Result<T, ClientError> {
         if self.dry_run {
-            return self.send_dry_run(Method::DELETE, path, &()).await;
+            return self.send_dry_run(&|endpoint| endpoint.request(Method::DELETE, path), &()).await;
         }
         let key = Uuid::new_v4().to_string();
         self.send_with_retry(&|endpoint| endpoint.request(Method::DELETE, path).header(IDEMPOTENCY_KEY_HEADER, &key))
@@ -272,7 +272,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<T, ClientError> {
         if self.dry_run {
-            return self.send_dry_run(Method::POST, path, body).await;
+            return self.send_dry_run(&|endpoint| endpoint.request(Method::POST, path), body).await;
         }
         let request = |endpoint: &Endpoint| endpoint.request(Method::POST, path).json(body).timeout(timeout);
         let (endpoint, response) = self.send(&request).await?;
@@ -295,19 +295,35 @@ impl Client {
         body: &(impl Serialize + Sync),
         timeout: Duration,
     ) -> Result<T, ClientError> {
+        self.send_write(&|endpoint| endpoint.request(method.clone(), path), body, timeout).await
+    }
+
+    pub async fn post_with_query<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        query: &(impl Serialize + Sync),
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, ClientError> {
+        self.send_write(&|endpoint| endpoint.request(Method::POST, path).query(query), body, REQUEST_TIMEOUT).await
+    }
+
+    async fn send_write<T: DeserializeOwned>(
+        &self,
+        request: BuildRequest<'_>,
+        body: &(impl Serialize + Sync),
+        timeout: Duration,
+    ) -> Result<T, ClientError> {
         if self.dry_run {
-            return self.send_dry_run(method, path, body).await;
+            return self.send_dry_run(request, body).await;
         }
         let key = Uuid::new_v4().to_string();
-        let request = |endpoint: &Endpoint| {
-            endpoint.request(method.clone(), path).header(IDEMPOTENCY_KEY_HEADER, &key).json(body)
-        };
-        self.send_with_timeout(timeout, &request).await
+        self.send_with_timeout(timeout, &|endpoint| request(endpoint).header(IDEMPOTENCY_KEY_HEADER, &key).json(body))
+            .await
     }
 
     /// Sends a POST as a dry run, whatever the mode of this client. `Ok` if the request would succeed.
     pub async fn check_post(&self, path: &[&str], body: &(impl Serialize + Sync)) -> Result<(), ClientError> {
-        match self.send_dry_run(Method::POST, path, body).await {
+        match self.send_dry_run(&|endpoint| endpoint.request(Method::POST, path), body).await {
             Err(ClientError::Tried(_)) => Ok(()),
             other => other,
         }
@@ -317,8 +333,7 @@ impl Client {
     /// instead of executing it.
     async fn send_dry_run<T>(
         &self,
-        method: Method,
-        path: &[&str],
+        request: BuildRequest<'_>,
         body: &(impl Serialize + Sync),
     ) -> Result<T, ClientError> {
         let mut fields = match serde_json::to_value(body) {
@@ -326,8 +341,7 @@ impl Client {
             _ => Map::new(),
         };
         fields.insert(DRY_RUN.to_owned(), true.into());
-        let request = |endpoint: &Endpoint| endpoint.request(method.clone(), path).json(&fields);
-        let response: WriteResponse = self.send_with_retry(&request).await?;
+        let response: WriteResponse = self.send_with_retry(&|endpoint| request(endpoint).json(&fields)).await?;
         Err(ClientError::Tried(Box::new(response)))
     }
 

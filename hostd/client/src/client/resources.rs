@@ -286,11 +286,8 @@ impl Client {
     /// A host of release 0.4 takes no timeout, and gets the request without it.
     pub async fn vm_stop(&self, vm: &str, request: &VmStop) -> Result<WriteResponse, ClientError> {
         match self.vm_action(vm, "stop", request).await {
-            Err(ClientError::Problem(problem)) if problem.is(hostd_api::problem::Code::UnknownParameter) => {
-                match request.reboot {
-                    true => self.vm_action(vm, "reboot", &EmptyBody {}).await,
-                    false => self.vm_action(vm, "stop", &VmStop::new(request.mode)).await,
-                }
+            Err(ClientError::Problem(problem)) if problem.detail.contains("unknown field `timeout_s`") => {
+                self.vm_action(vm, "stop", &VmStop::new(request.mode)).await
             }
             result => result,
         }

@@ -216,7 +216,8 @@ pub(super) async fn writer_and_body(
     let path = parts.uri.path();
     let path = path.strip_prefix("/v1").unwrap_or(path);
     let mut hasher = blake3::Hasher::new();
-    hasher.update(parts.method.as_str().as_bytes()).update(b" ").update(path.as_bytes()).update(b"\n");
+    hasher.update(parts.method.as_str().as_bytes()).update(b" ").update(path.as_bytes());
+    hasher.update(parts.uri.query().unwrap_or_default().as_bytes()).update(b"\n");
     let flag = parts.extensions.get::<DryRun>().cloned().unwrap_or_default();
     let older_client = parts.extensions.get::<Release>().map(|client| (*client, parts.clone()));
     let json = read_json(body, max_bytes).await?;

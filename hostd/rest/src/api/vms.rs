@@ -6,8 +6,8 @@ use hostd_api::inventory::VmMetadataPatch;
 use hostd_api::read::ReadQuery;
 use hostd_api::search::SearchQuery;
 use hostd_api::vm::{
-    EmptyBody, PlacementExplanationView, VmCreate, VmMemory, VmMigrate, VmPatch, VmRebind, VmRunOnceBody, VmStart,
-    VmStop, VmView,
+    EmptyBody, PlacementExplanationView, VmCreate, VmMemory, VmMigrate, VmPatch, VmRebind, VmRebootQuery,
+    VmRunOnceBody, VmStart, VmStop, VmView,
 };
 use hostd_api::write::WriteResponse;
 
@@ -138,6 +138,6 @@ routes! {
 
     /// Shuts a VM down by ACPI and starts it again, which applies its pending changes.
     POST "/v1/vms/{vm}/reboot" [Operate, VmPower]
-    reboot(writer, vm: Path, _: Body<EmptyBody>) -> WriteResponse
-        => vms::reboot(&writer, &vm).await?;
+    reboot(writer, vm: Path, query: Query<VmRebootQuery>, _: Body<EmptyBody>) -> WriteResponse
+        => vms::reboot(&writer, &vm, query.timeout_s).await?;
 }

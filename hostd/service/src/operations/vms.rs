@@ -185,9 +185,17 @@ pub async fn change_metadata(writer: &Writer, name: &str, patch: VmMetadataPatch
     writer.write(InventoryCommand::VmMetadataSet { vm, change: patch.into() }.into()).await
 }
 
-pub async fn reboot(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+pub async fn reboot(writer: &Writer, name: &str, timeout_s: Option<u32>) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
-    writer.write(InventoryCommand::VmReboot { vm }.into()).await
+    let command = match timeout_s.filter(|_| has_shutdown_timeouts(writer)) {
+        Some(timeout_s) => Command::VmShutdown { vm, reboot: true, timeout_s },
+        None => InventoryCommand::VmReboot { vm }.into(),
+    };
+    writer.write(command).await
+}
+
+fn has_shutdown_timeouts(writer: &Writer) -> bool {
+    writer.host.member.fold().state.feature_level() >= ShutdownOptions::FEATURE_LEVEL
 }
 
 pub async fn reset(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
@@ -239,16 +247,13 @@ pub async fn resume(writer: &Writer, name: &str) -> Result<WriteResponse, Proble
 }
 
 pub async fn stop(writer: &Writer, name: &str, body: VmStop) -> Result<WriteResponse, Problem> {
-    let (vm, VmStop { mode, timeout_s, reboot }) = (writer.vm(name).await?, body);
-    if mode == StopMode::PowerOff && (reboot || timeout_s.is_some()) {
-        let why = "`timeout_s` and `reboot` apply only to the mode `shutdown`; omit them for a power-off";
+    let (vm, VmStop { mode, timeout_s }) = (writer.vm(name).await?, body);
+    if mode == StopMode::PowerOff && timeout_s.is_some() {
+        let why = "`timeout_s` applies only to the mode `shutdown`; omit it for a power-off";
         return Err(Problem::new(Code::BadRequest, why));
     }
-    // No shutdown times out below this level.
-    let has_timeouts = writer.host.member.fold().state.feature_level() >= ShutdownOptions::FEATURE_LEVEL;
-    let command = match timeout_s.filter(|_| has_timeouts) {
-        Some(timeout_s) => Command::VmShutdown { vm, reboot, timeout_s },
-        None if reboot => InventoryCommand::VmReboot { vm }.into(),
+    let command = match timeout_s.filter(|_| has_shutdown_timeouts(writer)) {
+        Some(timeout_s) => Command::VmShutdown { vm, reboot: false, timeout_s },
         None => Command::VmStop { vm, mode },
     };
     writer.write(command).await

@@ -272,6 +272,8 @@ operation! {
     /// Shuts a VM down by ACPI and starts it again, which applies its pending changes.
     VmsRebootOperation: POST "/v1/vms/{vm}/reboot" idempotency_key;
     vms_reboot(path vm: &str, json body: &EmptyBody) -> WriteResponse;
+    /// The seconds after which the shutdown fails and the guest keeps running. Default: `shutdown_ms` of its host.
+    timeout_s: u32,
 }
 operation! {
     /// Resets a running VM on its current host.

@@ -1437,8 +1437,6 @@ object! {
     dry_run: optional bool,
     /// `shutdown` (default): ACPI power button. `power_off`: power off immediately.
     mode: optional String,
-    /// Starts the VM again after its shutdown, like `POST /v1/vms/{id}/reboot`.
-    reboot: optional bool,
     /// The seconds after which a shutdown fails and the guest keeps running. Default: `shutdown_ms` of its host.
     timeout_s: optional_nullable u32,
 }

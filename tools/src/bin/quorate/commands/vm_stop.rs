@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use hostd_api::vm::{DesiredView, EmptyBody, VmStop, VmView};
+use hostd_api::vm::{DesiredView, EmptyBody, VmRebootQuery, VmStop, VmView};
+use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use statemachine::state::{Exit, ExitReason, StopMode};
 use statemachine::view::VmStatus;
@@ -21,7 +22,7 @@ const REPORT_MARGIN: Duration = Duration::from_secs(10);
 pub async fn stop(context: &Context, vm: &str, power_off: bool, options: ShutdownWait) -> Result<(), Failure> {
     let request = match power_off {
         true => VmStop::new(StopMode::PowerOff),
-        false => VmStop { timeout_s: timeout_s(options), ..VmStop::new(StopMode::Shutdown) },
+        false => VmStop { mode: StopMode::Shutdown, timeout_s: timeout_s(options) },
     };
     let response = context.client.vm_stop(vm, &request).await?;
     if !options.wait {
@@ -39,10 +40,9 @@ pub async fn stop(context: &Context, vm: &str, power_off: bool, options: Shutdow
 }
 
 pub async fn reboot(context: &Context, vm: &str, options: ShutdownWait) -> Result<(), Failure> {
-    let response = match timeout_s(options) {
-        None => context.client.vm_action(vm, "reboot", &EmptyBody {}).await?,
-        timeout_s => context.client.vm_stop(vm, &VmStop { mode: StopMode::Shutdown, timeout_s, reboot: true }).await?,
-    };
+    let query = VmRebootQuery { timeout_s: timeout_s(options) };
+    let response: WriteResponse =
+        context.client.post_with_query(&["v1", "vms", vm, "reboot"], &query, &EmptyBody {}).await?;
     if !options.wait {
         return confirm(context, &response, &format!("VM {vm} is being rebooted"));
     }
