@@ -139,7 +139,15 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
         body: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, ClusterRequestError>> {
-        async move { NodeOn::peer_call(self, to, kind, body, timeout).await.map_err(request_error) }.boxed()
+        async move {
+            NodeOn::peer_call(self, to, kind, body, timeout).await.map_err(|error| {
+                let name = NodeOn::fold(self).state.hosts.get(&to).map(|host| host.name.clone());
+                // Users read this error, and the transport has only the host's ID.
+                let named = format!("host {}", name.unwrap_or_else(|| to.to_string()));
+                ClusterRequestError(error.to_string().replacen(&format!("host {to}"), &named, 1))
+            })
+        }
+        .boxed()
     }
 
     fn events(&self) -> Option<Arc<EventStore>> {
