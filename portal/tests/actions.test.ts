@@ -561,7 +561,7 @@ test("inventory: pending changes offer a reboot", { skip }, async () => {
   await page.reload();
   await page.getByText(/^Powering down on n1/).waitFor();
   await page.goto(`${site.first.url}/vms/deaf`);
-  await page.getByText("Bound to the files of host n1").waitFor();
+  await page.getByText("The files that host n1 reaches").waitFor();
   await page.evaluate(() =>
     fetch("/v1/vms/deaf/stop", { method: "POST", headers: { "content-type": "application/json" }, body: '{"timeout_s": 900}' }),
   );

@@ -279,7 +279,7 @@ export const en = {
   created: "Created",
   lastStart: "Last start",
   diskPaths: "Disk paths",
-  boundToHosts: (hosts: string) => `Bound to the files of host ${hosts}`,
+  boundToHosts: (hosts: string) => `The files that host ${hosts} reaches`,
   shutdownTimeout: "Shutdown",
   shutdownFailsAfter: (seconds: string) => `Fails after ${seconds} s`,
   lastExit: "Last exit",

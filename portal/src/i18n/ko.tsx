@@ -250,7 +250,7 @@ export const ko: Catalog = {
   created: "생성 시각",
   lastStart: "마지막 시작",
   diskPaths: "디스크 경로",
-  boundToHosts: (hosts: string) => `${hosts} 호스트의 파일에 바인딩됨`,
+  boundToHosts: (hosts: string) => `${hosts} 호스트가 접근하는 파일`,
   shutdownTimeout: "종료",
   shutdownFailsAfter: (seconds: string) => `${seconds}초가 지나면 실패`,
   lastExit: "마지막 종료",
