@@ -72,6 +72,8 @@ fn with_kvm_a_vm_starts_only_on_the_file_that_it_wrote_until_it_is_rebound() {
     n2.rejects("disk adopt w --dry-run", other_file);
     assert_eq!(fs::read_dir(dir.path("own")).unwrap().count(), 1, "the dry run has left a file");
     n2.rejects("disk adopt w", other_file);
+    n1.ok(&format!("vm create missing --disk id=root,path=~/images/missing.raw {GUEST}"));
+    n2.rejects("disk adopt missing --dry-run", "missing.raw does not exist on host n2");
     n1.rejects("vm start w --host n2 --wait", "quorate vm rebind w --host n2");
     assert_eq!(n1.json("vm show w")["item"]["bound_hosts"], json!(["n3"]));
     // The record suffices when the writer is gone.

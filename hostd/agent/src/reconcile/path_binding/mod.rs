@@ -65,6 +65,13 @@ pub fn check_adoption(cluster: &dyn Cluster, allowed: &[PathBuf], vm: VmId) -> R
     let check = PathCheck { is_dry_run: true, ..PathCheck::new(cluster, allowed, vm) };
     let Some(mut spec) = check.fold.state.vms.get(&vm).map(|vm| VmSpec::clone(&vm.spec)) else { return Ok(()) };
     spec.disks.retain(|disk| !disk.read_only && !disk.shareable);
+    // Missing UEFI variables are adopted as empty ones.
+    for volume in bound_volumes(&spec).filter(|volume| spec.disks.iter().any(|disk| disk.path == volume.path)) {
+        if identify_here(volume.path, FileUse::WouldWrite, allowed)?.is_none() {
+            let (path, host) = (volume.path, check.host_name(cluster.host()));
+            return Err(format!("{path} does not exist on host {host}; run the command on a host that has the file"));
+        }
+    }
     check.before_open(&spec)
 }
 
