@@ -563,7 +563,7 @@ test("inventory: pending changes offer a reboot", { skip }, async () => {
   await page.goto(`${site.first.url}/vms/deaf`);
   await page.getByText("The files that host n1 reaches").waitFor();
   await page.evaluate(() =>
-    fetch("/v1/vms/deaf/stop", { method: "POST", headers: { "content-type": "application/json" }, body: '{"timeout_s": 900}' }),
+    fetch("/v1/vms/deaf/stop?timeout_s=900", { method: "POST", headers: { "content-type": "application/json" }, body: "{}" }),
   );
   await page.getByText("Fails after 900 s").waitFor();
   await button(page, "Power off").waitFor();

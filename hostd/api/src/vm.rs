@@ -1,6 +1,7 @@
 //! `/v1/vms`: requests to create, change, start and stop VMs, their views, and placement explanations.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -200,25 +201,17 @@ pub struct VmStop {
     #[serde(default = "shutdown")]
     #[schema(value_type = String, example = "shutdown")]
     pub mode: StopMode,
-    /// The seconds after which a shutdown fails and the guest keeps running. Default: `shutdown_ms` of its host.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout_s: Option<u32>,
 }
 
-impl VmStop {
-    pub fn new(mode: StopMode) -> VmStop {
-        VmStop { mode, timeout_s: None }
-    }
-}
-
-/// `POST /v1/vms/{id}/reboot`.
+/// The query of `POST /v1/vms/{id}/stop` and `reboot`. A host of release 0.4 ignores it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub struct VmRebootQuery {
+pub struct ShutdownQuery {
     /// The seconds after which the shutdown fails and the guest keeps running. Default: `shutdown_ms` of its host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout_s: Option<u32>,
+    #[param(value_type = Option<u32>, minimum = 1)]
+    pub timeout_s: Option<NonZeroU32>,
 }
 
 fn shutdown() -> StopMode {

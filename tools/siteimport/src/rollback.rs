@@ -4,7 +4,7 @@ use futures::future::try_join_all;
 use hostd_api::read::List;
 use hostd_api::site_import::VmImportPhase;
 use hostd_api::storage::LunView;
-use hostd_api::vm::VmStop;
+use hostd_api::vm::ShutdownQuery;
 use statemachine::state::StopMode;
 use tokio::time::Instant;
 
@@ -97,7 +97,8 @@ impl<S: Source> Run<'_, S> {
         let forced = self.options.power_off.then_some((StopMode::PowerOff, POWER_OFF_TIMEOUT));
         for (mode, timeout) in [(StopMode::Shutdown, self.options.shutdown_timeout)].into_iter().chain(forced) {
             let timeout_s = u32::try_from(timeout.as_secs()).ok().filter(|_| mode == StopMode::Shutdown);
-            self.target.client.vm_stop(&claim.vm.to_string(), &VmStop { mode, timeout_s }).await?;
+            let query = ShutdownQuery { timeout_s: timeout_s.and_then(std::num::NonZeroU32::new) };
+            self.target.client.vm_stop(&claim.vm.to_string(), mode, query).await?;
             let deadline = Instant::now() + timeout;
             loop {
                 if self.target.vm(claim.vm).await?.host.is_none() {

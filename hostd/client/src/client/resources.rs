@@ -23,11 +23,12 @@ use hostd_api::support::{LogLevel, SupportView};
 use hostd_api::token::{TokenCreate, TokenCreated, TokenView};
 use hostd_api::users::{DirectoryBody, DirectoryView, RoleBinding, RolesQuery, UserPatch, UserTokenCreate, UserView};
 use hostd_api::vm::{
-    EmptyBody, PlacementExplanationView, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView,
+    EmptyBody, PlacementExplanationView, ShutdownQuery, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView,
 };
 use hostd_api::webhook::{WebhookBody, WebhookResend, WebhookView};
 use hostd_api::write::WriteResponse;
 use serde::Serialize;
+use statemachine::state::StopMode;
 use statemachine::{Seq, TokenId};
 
 use super::{Client, ClientError};
@@ -283,14 +284,8 @@ impl Client {
         self.vm_action(vm, "start", request).await
     }
 
-    /// A host of release 0.4 takes no timeout, and gets the request without it.
-    pub async fn vm_stop(&self, vm: &str, request: &VmStop) -> Result<WriteResponse, ClientError> {
-        match self.vm_action(vm, "stop", request).await {
-            Err(ClientError::Problem(problem)) if problem.detail.contains("unknown field `timeout_s`") => {
-                self.vm_action(vm, "stop", &VmStop::new(request.mode)).await
-            }
-            result => result,
-        }
+    pub async fn vm_stop(&self, vm: &str, mode: StopMode, query: ShutdownQuery) -> Result<WriteResponse, ClientError> {
+        self.post_with_query(&["v1", "vms", vm, "stop"], &query, &VmStop { mode }).await
     }
 
     pub async fn vm_reset(&self, vm: &str) -> Result<WriteResponse, ClientError> {

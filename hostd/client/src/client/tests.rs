@@ -121,16 +121,6 @@ async fn a_busy_server_is_skipped_and_stays_a_transient_error() {
 }
 
 #[tokio::test]
-async fn a_stop_is_repeated_without_its_timeout_for_a_host_of_release_0_4() {
-    let rejection = Problem::new(Code::BadRequest, "invalid request body: unknown field `timeout_s`, expected `mode`");
-    let rejection = response(400, PROBLEM_MEDIA_TYPE, &serde_json::to_string(&rejection).unwrap());
-    let hostd = FakeHostd::with_responses(vec![rejection, ok(r#"{"seq": 12, "id": null}"#)]);
-    let stop = hostd_api::vm::VmStop { mode: statemachine::state::StopMode::Shutdown, timeout_s: Some(30) };
-    assert_eq!(hostd.client().vm_stop("web1", &stop).await.unwrap().seq, Seq(12));
-    assert!(hostd.requests()[1].ends_with(r#"{"mode":"shutdown"}"#), "{:?}", hostd.requests());
-}
-
-#[tokio::test]
 async fn a_rejection_is_final_and_keeps_its_message() {
     let hostd = FakeHostd::with_responses(vec![problem(Code::NotFound)]);
     let error = hostd.client().vm("web1", None).await.unwrap_err();

@@ -6,7 +6,7 @@ use hostd_api::inventory::VmMetadataPatch;
 use hostd_api::read::ReadQuery;
 use hostd_api::search::SearchQuery;
 use hostd_api::vm::{
-    EmptyBody, PlacementExplanationView, VmCreate, VmMemory, VmMigrate, VmPatch, VmRebind, VmRebootQuery,
+    EmptyBody, PlacementExplanationView, ShutdownQuery, VmCreate, VmMemory, VmMigrate, VmPatch, VmRebind,
     VmRunOnceBody, VmStart, VmStop, VmView,
 };
 use hostd_api::write::WriteResponse;
@@ -77,8 +77,8 @@ routes! {
     ///
     /// A shutdown that times out fails, and the VM is `Up` again with `failed_shutdown`.
     POST "/v1/vms/{vm}/stop" [Operate, VmPower]
-    stop(writer, vm: Path, body: Body<VmStop>) -> WriteResponse
-        => vms::stop(&writer, &vm, body).await?;
+    stop(writer, vm: Path, query: Query<ShutdownQuery>, body: Body<VmStop>) -> WriteResponse
+        => vms::stop(&writer, &vm, body.mode, query).await?;
 
     /// Resets a running VM on its current host.
     POST "/v1/vms/{vm}/reset" [Operate, VmPower]
@@ -138,6 +138,6 @@ routes! {
 
     /// Shuts a VM down by ACPI and starts it again, which applies its pending changes.
     POST "/v1/vms/{vm}/reboot" [Operate, VmPower]
-    reboot(writer, vm: Path, query: Query<VmRebootQuery>, _: Body<EmptyBody>) -> WriteResponse
-        => vms::reboot(&writer, &vm, query.timeout_s).await?;
+    reboot(writer, vm: Path, query: Query<ShutdownQuery>, _: Body<EmptyBody>) -> WriteResponse
+        => vms::reboot(&writer, &vm, query).await?;
 }

@@ -10,7 +10,9 @@ use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
 use hostd_api::spec::VmSpecBody;
 use hostd_api::update::VmUpdate;
-use hostd_api::vm::{PlacementExplanationView, VmCreate, VmMemory, VmPatch, VmRunOnce, VmRunOnceBody, VmStop, VmView};
+use hostd_api::vm::{
+    PlacementExplanationView, ShutdownQuery, VmCreate, VmMemory, VmPatch, VmRunOnce, VmRunOnceBody, VmView,
+};
 use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
@@ -185,17 +187,19 @@ pub async fn change_metadata(writer: &Writer, name: &str, patch: VmMetadataPatch
     writer.write(InventoryCommand::VmMetadataSet { vm, change: patch.into() }.into()).await
 }
 
-pub async fn reboot(writer: &Writer, name: &str, timeout_s: Option<u32>) -> Result<WriteResponse, Problem> {
+pub async fn reboot(writer: &Writer, name: &str, query: ShutdownQuery) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
-    let command = match timeout_s.filter(|_| has_shutdown_timeouts(writer)) {
+    let command = match shutdown_timeout_s(writer, query) {
         Some(timeout_s) => Command::VmShutdown { vm, reboot: true, timeout_s },
         None => InventoryCommand::VmReboot { vm }.into(),
     };
     writer.write(command).await
 }
 
-fn has_shutdown_timeouts(writer: &Writer) -> bool {
-    writer.host.member.fold().state.feature_level() >= ShutdownOptions::FEATURE_LEVEL
+/// No shutdown times out below the feature level of [`ShutdownOptions`].
+fn shutdown_timeout_s(writer: &Writer, query: ShutdownQuery) -> Option<u32> {
+    let has_timeouts = writer.host.member.fold().state.feature_level() >= ShutdownOptions::FEATURE_LEVEL;
+    query.timeout_s.filter(|_| has_timeouts).map(u32::from)
 }
 
 pub async fn reset(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
@@ -246,13 +250,13 @@ pub async fn resume(writer: &Writer, name: &str) -> Result<WriteResponse, Proble
     writer.write(Command::VmPause { vm, paused: false }).await
 }
 
-pub async fn stop(writer: &Writer, name: &str, body: VmStop) -> Result<WriteResponse, Problem> {
-    let (vm, VmStop { mode, timeout_s }) = (writer.vm(name).await?, body);
-    if mode == StopMode::PowerOff && timeout_s.is_some() {
+pub async fn stop(writer: &Writer, name: &str, mode: StopMode, query: ShutdownQuery) -> Result<WriteResponse, Problem> {
+    let vm = writer.vm(name).await?;
+    if mode == StopMode::PowerOff && query.timeout_s.is_some() {
         let why = "`timeout_s` applies only to the mode `shutdown`; omit it for a power-off";
         return Err(Problem::new(Code::BadRequest, why));
     }
-    let command = match timeout_s.filter(|_| has_shutdown_timeouts(writer)) {
+    let command = match shutdown_timeout_s(writer, query) {
         Some(timeout_s) => Command::VmShutdown { vm, reboot: false, timeout_s },
         None => Command::VmStop { vm, mode },
     };

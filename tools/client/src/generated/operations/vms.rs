@@ -306,6 +306,8 @@ operation! {
     /// again with `failed_shutdown`.
     VmsStopOperation: POST "/v1/vms/{vm}/stop" idempotency_key;
     vms_stop(path vm: &str, json body: &VmStop) -> WriteResponse;
+    /// The seconds after which the shutdown fails and the guest keeps running. Default: `shutdown_ms` of its host.
+    timeout_s: u32,
 }
 operation! {
     /// Suspends a running VM to a file on its host, where `start` resumes it.

@@ -1437,8 +1437,6 @@ object! {
     dry_run: optional bool,
     /// `shutdown` (default): ACPI power button. `power_off`: power off immediately.
     mode: optional String,
-    /// The seconds after which a shutdown fails and the guest keeps running. Default: `shutdown_ms` of its host.
-    timeout_s: optional_nullable u32,
 }
 object! {
     /// `POST /v1/vms/{vm}/update`.

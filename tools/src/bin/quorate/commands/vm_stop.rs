@@ -1,8 +1,9 @@
 //! `quorate vm stop` and `quorate vm reboot`.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
-use hostd_api::vm::{DesiredView, EmptyBody, VmRebootQuery, VmStop, VmView};
+use hostd_api::vm::{DesiredView, EmptyBody, ShutdownQuery, VmView};
 use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use statemachine::state::{Exit, ExitReason, StopMode};
@@ -20,11 +21,10 @@ use crate::wait::{PollResult, format_duration};
 const REPORT_MARGIN: Duration = Duration::from_secs(10);
 
 pub async fn stop(context: &Context, vm: &str, power_off: bool, options: ShutdownWait) -> Result<(), Failure> {
-    let request = match power_off {
-        true => VmStop::new(StopMode::PowerOff),
-        false => VmStop { mode: StopMode::Shutdown, timeout_s: timeout_s(options) },
+    let response = match power_off {
+        true => context.client.vm_stop(vm, StopMode::PowerOff, ShutdownQuery { timeout_s: None }).await?,
+        false => context.client.vm_stop(vm, StopMode::Shutdown, shutdown_query(options)).await?,
     };
-    let response = context.client.vm_stop(vm, &request).await?;
     if !options.wait {
         let view = current_view(context, vm, response.seq).await;
         let outcome = if view.is_some_and(|view| view.status == VmStatus::Down) { "Down" } else { "being stopped" };
@@ -40,7 +40,7 @@ pub async fn stop(context: &Context, vm: &str, power_off: bool, options: Shutdow
 }
 
 pub async fn reboot(context: &Context, vm: &str, options: ShutdownWait) -> Result<(), Failure> {
-    let query = VmRebootQuery { timeout_s: timeout_s(options) };
+    let query = shutdown_query(options);
     let response: WriteResponse =
         context.client.post_with_query(&["v1", "vms", vm, "reboot"], &query, &EmptyBody {}).await?;
     if !options.wait {
@@ -56,6 +56,10 @@ pub async fn reboot(context: &Context, vm: &str, options: ShutdownWait) -> Resul
 fn timeout_s(options: ShutdownWait) -> Option<u32> {
     let timeout = options.timeout.filter(|_| options.wait)?;
     Some(u32::try_from(timeout.as_millis().div_ceil(1000)).unwrap_or(u32::MAX))
+}
+
+fn shutdown_query(options: ShutdownWait) -> ShutdownQuery {
+    ShutdownQuery { timeout_s: timeout_s(options).and_then(NonZeroU32::new) }
 }
 
 fn wait(options: ShutdownWait, margin: Duration) -> Wait {
@@ -131,7 +135,7 @@ pub(super) fn has_shut_down(vm: &VmView, since: Seq) -> PollResult<()> {
 fn has_rebooted(vm: &VmView, since: Seq) -> PollResult<()> {
     if !vm.rebooting && vm.desired != DesiredView::Running {
         let exit = vm.last_exit.as_ref().filter(|exit| exit.at > since && exit.reason != ExitReason::PoweredOff);
-        let why = exit.map_or_else(|| "it was stopped by another command".to_owned(), output::exit_line);
+        let why = exit.map_or_else(|| "another command has requested its stop".to_owned(), output::exit_line);
         return PollResult::Failed(format!("VM {} did not start again: {why}", vm.name));
     }
     if let Some(why) = shutdown_failure(vm, since) {
