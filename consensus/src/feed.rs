@@ -32,10 +32,6 @@ pub struct PullResponse {
     pub outlook: MembershipView,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `PullResponse`")]
-pub use self::PullResponse as Pulled;
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Committed {
     /// Consecutive batches. Each refers to its predecessor, so appending them verifies the chain. `head` is the
@@ -57,10 +53,6 @@ pub struct MembershipView {
     /// The committed entry that defined this membership.
     pub since: Option<LogId>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `MembershipView`")]
-pub use self::MembershipView as Outlook;
 
 impl MembershipView {
     /// Whether `host`, which was a member as of `until`, has been removed since.

@@ -7,10 +7,6 @@ use statemachine::command::Request;
 /// The maximum number of commands in one message.
 pub const MAX_COMMANDS_PER_MESSAGE: usize = 256;
 
-#[doc(hidden)]
-#[deprecated(note = "use `MAX_COMMANDS_PER_MESSAGE`")]
-pub use self::MAX_COMMANDS_PER_MESSAGE as TOGETHER;
-
 /// A command that its sender has encoded, so that it is encoded only once.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct EncodedCommand(#[serde(with = "serde_bytes")] Vec<u8>);

@@ -40,9 +40,3 @@ pub mod transport;
 pub mod types;
 
 pub use common::causes;
-
-#[doc(hidden)]
-#[deprecated(note = "use `backup`")]
-pub mod site_backup {
-    pub use super::backup::*;
-}

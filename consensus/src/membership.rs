@@ -43,10 +43,6 @@ pub struct CurrentMembership {
     pub joint: Option<BTreeSet<HostId>>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `CurrentMembership`")]
-pub use self::CurrentMembership as Current;
-
 impl CurrentMembership {
     pub fn learners(&self) -> impl Iterator<Item = HostId> {
         self.addresses.keys().copied().filter(|host| !self.voters.contains(host))
@@ -75,20 +71,10 @@ pub enum MembershipStep {
     },
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `MembershipStep`")]
-pub use self::MembershipStep as Step;
-
 impl MembershipStep {
     /// False for a leadership transfer, which is only requested. Every other step is committed when it has been taken.
     pub fn completes_synchronously(&self) -> bool {
         !matches!(self, MembershipStep::TransferLeader { .. })
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `completes_synchronously`")]
-    pub fn is_done_when_taken(&self) -> bool {
-        self.completes_synchronously()
     }
 }
 

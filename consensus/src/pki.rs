@@ -172,10 +172,6 @@ pub struct IssuedCertificate {
     pub not_after_ms: u64,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `IssuedCertificate`")]
-pub use self::IssuedCertificate as Issued;
-
 /// The CA of one site, with its key.
 pub struct ClusterCa {
     site: SiteId,
@@ -330,12 +326,6 @@ fn serial_of(public_key: &[u8], host: HostId, now_ms: u64) -> [u8; 16] {
     // RFC 5280: positive, at most 20 octets. The first byte is 0x40..0x7f, so it is never zero either.
     serial[0] = serial[0] & 0x3f | 0x40;
     serial
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `encryption`")]
-pub mod sealing {
-    pub use super::encryption::*;
 }
 
 #[cfg(test)]

@@ -70,20 +70,12 @@ pub struct RecoveryPreview {
     pub leave: Vec<(String, u32)>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `RecoveryPreview`")]
-pub use self::RecoveryPreview as Prospect;
-
 /// A started recovery, which must be the first command in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartedRecovery {
     pub generation: u32,
     pub ca: Fingerprint,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `StartedRecovery`")]
-pub use self::StartedRecovery as Begun;
 
 /// Previews the recovery. Changes nothing, except for truncating a torn end of the log. hostd must be stopped.
 pub async fn preview(data_dir: &Path) -> Result<RecoveryPreview, RecoverError> {
@@ -93,10 +85,6 @@ pub async fn preview(data_dir: &Path) -> Result<RecoveryPreview, RecoverError> {
     store.close().await;
     preview_of(&whole?, identity.host())
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `preview`")]
-pub use self::preview as look;
 
 fn preview_of(whole: &RecoverableState, own: HostId) -> Result<RecoveryPreview, RecoverError> {
     let fold = &whole.fold;
@@ -137,10 +125,6 @@ pub async fn execute(data_dir: &Path, now_ms: u64) -> Result<RecoveryPreview, Re
     rename(&next, &current)?;
     Ok(prospect)
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `execute`")]
-pub use self::execute as carry_out;
 
 /// An unused path for the old identity of a generation. Earlier attempts are kept.
 fn backup_path(data_dir: &Path, generation: u32) -> PathBuf {

@@ -66,10 +66,6 @@ pub struct Retention {
     pub days_ms: i64,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `Retention`")]
-pub use self::Retention as Keep;
-
 impl Kind {
     fn values(&self) -> Vec<&'static str> {
         ["ms"].into_iter().chain(self.means.iter().copied()).chain(self.maxima.iter().copied()).collect()

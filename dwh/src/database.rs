@@ -67,10 +67,6 @@ pub struct WarehouseDigest {
     pub digest: Digest,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `WarehouseDigest`")]
-pub use self::WarehouseDigest as Sums;
-
 impl WarehouseDigest {
     fn add<R: Row + Serialize>(&mut self, row: &R) {
         self.rows += 1;
@@ -257,12 +253,6 @@ impl Database {
         .execute(&self.pool)
         .await?;
         Ok(())
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `save_fold`")]
-    pub async fn keep(&self, history: &History) -> anyhow::Result<()> {
-        self.save_fold(history).await
     }
 
     /// Replays the stored events. Minutes before `minutes_from` are not regenerated.

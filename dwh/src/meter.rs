@@ -90,10 +90,6 @@ pub struct MeteredMinute {
     pub upto: u64,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `MeteredMinute`")]
-pub use self::MeteredMinute as Metered;
-
 /// The end of the minute that a sample belongs to. Rounds, because hosts sample slightly after the scheduled time.
 fn minute_of(sample: &Sample) -> i64 {
     let interval = SAMPLE_PERIOD_MS as i64;

@@ -41,16 +41,6 @@ const OTHERS: [(&str, &str); 10] = [
     ("latest_users_details", "ovirt.latest_users"),
 ];
 
-#[doc(hidden)]
-#[deprecated(note = "`statements` replaces the views in place; dropping them loses grants and dependent views")]
-pub fn dropped() -> Vec<String> {
-    let named = statements().into_iter().filter_map(|statement| {
-        let name = statement.rsplit_once("CREATE OR REPLACE VIEW ")?.1.split(' ').next()?.to_owned();
-        Some(format!("DROP VIEW IF EXISTS {name} CASCADE"))
-    });
-    named.collect()
-}
-
 /// All statements, in execution order.
 pub fn statements() -> Vec<String> {
     let split = |text: &str| {

@@ -19,9 +19,6 @@ use crate::unobserved::{Detector, Finding};
 /// Short enough to fetch the last sample of a minute soon after the minute ends.
 pub const PULL_INTERVAL: Duration = Duration::from_secs(20);
 
-#[doc(hidden)]
-#[deprecated(note = "use `PULL_INTERVAL`")]
-pub use self::PULL_INTERVAL as PULL_EVERY;
 /// The number of hosts that are polled concurrently.
 const MAX_CONCURRENT_HOSTS: usize = 16;
 

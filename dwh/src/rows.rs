@@ -291,10 +291,6 @@ pub struct CompletedPeriods {
     pub vm_hours: Vec<VmHourRow>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `CompletedPeriods`")]
-pub use self::CompletedPeriods as Passed;
-
 /// A host's measurements for one minute.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Usage {

@@ -30,10 +30,6 @@ pub enum ConflictAction {
     Grows,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `ConflictAction`")]
-pub use self::ConflictAction as Known;
-
 /// Defines a struct whose fields map to the columns of the same names. sqlx can derive this, but its macros would
 /// compile sqlx twice.
 macro_rules! from_columns {

@@ -9,7 +9,6 @@ use futures::FutureExt;
 use hostd_node::background::{Pass, PassResult, Task};
 use statemachine::view::host_status;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use crate::host::Host;
 use crate::member::Member;
@@ -55,27 +54,6 @@ impl<F: Fn() -> String> StatusReporter<F> {
         }
         Ok(Pass::Done)
     }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "`daemon::run` starts this task")]
-pub async fn report(host: watch::Receiver<Option<Arc<Host>>>, no_host: impl Fn() -> String, cancel: CancellationToken) {
-    // A `Task` would require `no_host` to be `Send + 'static`.
-    let mut reporter = StatusReporter { host, no_host, reported: String::new(), known: BTreeMap::new() };
-    loop {
-        let _ = reporter.pass().await;
-        let changed = tokio::time::timeout(POLL_INTERVAL, reporter.host.changed());
-        if matches!(cancel.run_until_cancelled(changed).await, None | Some(Ok(Err(_)))) {
-            return;
-        }
-    }
-}
-
-#[allow(deprecated)]
-#[doc(hidden)]
-#[deprecated(note = "`daemon::run` starts this task")]
-pub async fn tell(host: watch::Receiver<Option<Arc<Host>>>, no_host: impl Fn() -> String, cancel: CancellationToken) {
-    report(host, no_host, cancel).await;
 }
 
 /// The identity of an alarm: its text without numbers that change, such as times and sizes. A numeric VM name is kept.

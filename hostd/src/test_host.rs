@@ -138,7 +138,3 @@ pub fn sentence(result: &TestResponse) -> String {
     assert_eq!(problem.status, result.0.as_u16(), "status line and body agree");
     problem.sentence()
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `TestResponse`")]
-pub use self::TestResponse as Answered;

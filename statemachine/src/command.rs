@@ -837,23 +837,3 @@ pub struct HostChange {
     /// Hosts in one failure domain may fail together. Empty: the host shares none.
     pub failure_domain: Option<String>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `PlacementCommand`")]
-pub use self::PlacementCommand as Placing;
-
-#[doc(hidden)]
-#[deprecated(note = "use `PreflightFailure`")]
-pub use self::PreflightFailure as Objection;
-
-#[doc(hidden)]
-#[deprecated(note = "use `Level8Change`")]
-pub use self::Level8Change as LaterChange;
-
-#[doc(hidden)]
-#[deprecated(note = "use `AuthProof`")]
-pub use self::AuthProof as Proof;
-
-#[doc(hidden)]
-#[deprecated(note = "use `CloneSource`")]
-pub use self::CloneSource as Original;

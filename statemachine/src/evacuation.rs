@@ -52,7 +52,3 @@ pub fn is_evicted(state: &State, id: VmId, vm: &Vm) -> bool {
     let host = vm.permit.and_then(|permit| state.hosts.get(&permit.host));
     vm.desired == Desired::Running && host.is_some_and(leaves) && departure(state, id, vm) == EvacuationAction::Restarts
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `EvacuationAction`")]
-pub use self::EvacuationAction as Departure;

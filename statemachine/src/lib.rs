@@ -78,9 +78,3 @@ pub use ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, P
 pub use rejection::Rejection;
 pub use stamp::Stamp;
 pub use state::State;
-
-#[doc(hidden)]
-#[deprecated(note = "use `simulation`")]
-pub mod rehearsal {
-    pub use super::simulation::*;
-}

@@ -295,7 +295,3 @@ impl Rejection {
         }
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `EntityKind`")]
-pub use self::EntityKind as Noun;

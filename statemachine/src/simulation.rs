@@ -212,7 +212,3 @@ impl Rehearsal {
         self.fates
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `PredictedOutcome`")]
-pub use self::PredictedOutcome as Fate;

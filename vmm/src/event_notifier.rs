@@ -68,14 +68,6 @@ pub fn poll_timeout(wait: Duration) -> PollTimeout {
     i32::try_from(millis).ok().and_then(|millis| PollTimeout::try_from(millis).ok()).unwrap_or(PollTimeout::MAX)
 }
 
-impl EventNotifier {
-    #[doc(hidden)]
-    #[deprecated(note = "use `notify`")]
-    pub fn ring(&self) {
-        self.notify();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Instant;

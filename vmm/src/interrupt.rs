@@ -60,10 +60,6 @@ pub enum DoorbellAccess {
     Port(u16, u16),
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `DoorbellAccess`")]
-pub use self::DoorbellAccess as Bell;
-
 /// Registers doorbells: the guest's access signals `fd` inside the kernel, without an exit to user space.
 pub trait IoEvents: Send + Sync {
     fn register(&self, bell: DoorbellAccess, fd: &EventFd) -> io::Result<()>;

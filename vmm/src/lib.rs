@@ -57,17 +57,3 @@ pub mod vnc;
 
 #[cfg(feature = "fuzzing")]
 pub use vdagent::exercise::exercise_vdagent;
-
-#[doc(hidden)]
-#[deprecated(note = "use `event_notifier`")]
-pub mod bell {
-    pub use crate::event_notifier::poll_timeout;
-
-    pub type Bell = crate::event_notifier::EventNotifier;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `vnc`")]
-pub mod screen {
-    pub use super::vnc::*;
-}

@@ -27,10 +27,6 @@ static QUEUE: OnceLock<SyncSender<Item>> = OnceLock::new();
 /// The log queue, before its writer thread has started.
 pub struct PendingLogWriter(Receiver<Item>);
 
-#[doc(hidden)]
-#[deprecated(note = "use `PendingLogWriter`")]
-pub use self::PendingLogWriter as Waiting;
-
 /// Installs the logger without starting a thread. Call once.
 pub fn start(level: LogLevel) -> io::Result<PendingLogWriter> {
     let (sender, receiver) = sync_channel(QUEUE_LINES);

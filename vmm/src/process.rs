@@ -30,6 +30,7 @@ use crate::devices::legacy::rtc::{self, RealTimeClock};
 use crate::devices::net::{KernelTap, TapFd, tap};
 use crate::devices::tpm::{Emulator, Tpm};
 use crate::devices::vfio::{self, Passthrough};
+use crate::error::chain;
 use crate::firmware::variables::Variables;
 use crate::incident::{Incident, Incidents};
 use crate::io_stop::IoStop;
@@ -571,7 +572,3 @@ pub(crate) fn incident_notice(incident: Incident) -> Notice {
         Incident::Paused(reason) => Notice::Paused { reason, quiesced: false },
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `crate::error::chain`")]
-pub use crate::error::chain;

@@ -17,10 +17,6 @@ pub fn release() -> usize {
     advise(Advice::LinuxDontNeed)
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `release`")]
-pub use self::release as let_go;
-
 /// The advice to apply, and the number of bytes that it has been applied to.
 struct Advised {
     advice: Advice,

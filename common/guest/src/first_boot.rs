@@ -97,10 +97,4 @@ impl FirstBoot {
         let FirstBoot { host_name, user, interfaces, dns, user_data } = self;
         host_name.is_empty() && user.is_none() && interfaces.is_empty() && dns.is_empty() && user_data.is_none()
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `is_unset`")]
-    pub fn is_nothing(&self) -> bool {
-        self.is_unset()
-    }
 }

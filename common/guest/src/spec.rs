@@ -223,12 +223,6 @@ impl VmSpec {
         bridges && self.volumes().eq(other.volumes()) && (&self.kernel, &self.initrd) == (&other.kernel, &other.initrd)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `uses_same_host_resources`")]
-    pub fn reaches_the_same_as(&self, other: &VmSpec) -> bool {
-        self.uses_same_host_resources(other)
-    }
-
     /// The VMM's name and the image of each CD-ROM drive. The names cannot clash with device IDs, which have no capital
     /// letters.
     pub fn drives(&self) -> impl Iterator<Item = (String, &str)> {

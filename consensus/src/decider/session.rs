@@ -31,10 +31,6 @@ pub enum SessionError {
     Misplaced { expected: Seq, got: Option<Applied> },
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `SessionError`")]
-pub use self::SessionError as Broken;
-
 impl std::fmt::Display for SessionError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

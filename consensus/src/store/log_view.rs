@@ -205,10 +205,6 @@ impl WalObserver for Reopen<'_> {
 /// Indexes what the writer has made durable. The rest of the view was already updated.
 pub struct DurableIndexer<'a>(pub &'a std::sync::Mutex<LogView>);
 
-#[doc(hidden)]
-#[deprecated(note = "use `DurableIndexer`")]
-pub use self::DurableIndexer as Written;
-
 impl DurableIndexer<'_> {
     fn view(&self) -> std::sync::MutexGuard<'_, LogView> {
         self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)

@@ -176,12 +176,6 @@ impl MemoryDisk {
         self.platter().changes_left = None;
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `clear_failure`")]
-    pub fn mend(&self) {
-        self.clear_failure()
-    }
-
     /// The number of changes so far, for injecting a failure at each.
     pub fn changes(&self) -> u64 {
         self.platter().changes

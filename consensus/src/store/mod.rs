@@ -159,10 +159,6 @@ pub struct CloseSignal {
     segments: Arc<Segments>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `CloseSignal`")]
-pub use self::CloseSignal as Closing;
-
 impl CloseSignal {
     /// Waits until openraft has dropped the log store and the writer has ended; the directory may be opened again.
     pub async fn closed(mut self) {
@@ -310,10 +306,4 @@ fn open_index(platform: &Platform, dir: &Path) -> Arc<dyn EventIndex> {
             Arc::new(MemoryIndex::default())
         }
     }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `single_member`")]
-pub mod alone {
-    pub use super::single_member::*;
 }

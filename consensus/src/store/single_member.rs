@@ -34,10 +34,6 @@ pub struct RecoverableState {
     pub last: Option<LastEntry>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `RecoverableState`")]
-pub use self::RecoverableState as Whole;
-
 impl Store {
     /// Folds everything on this host, read-only: the snapshot, the sealed events after it (which are committed), and
     /// every entry of the local log.
@@ -121,12 +117,6 @@ impl Store {
         RaftLogStorage::<TypeConfig>::purge(&mut self.log, last).await.map_err(StoreError::Log)?;
         self.close().await;
         Ok(())
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `force_single_member`")]
-    pub async fn go_on_alone(self, host: HostId, address: String) -> Result<(), StoreError> {
-        self.force_single_member(host, address).await
     }
 
     /// Closes the store and releases the directory.

@@ -23,10 +23,6 @@ pub struct MemoryNetwork {
     wires: Arc<Mutex<MemoryNetworkState>>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `MemoryNetwork`")]
-pub use self::MemoryNetwork as Switchboard;
-
 #[derive(Default)]
 struct MemoryNetworkState {
     handlers: BTreeMap<HostId, Arc<dyn Handler>>,

@@ -141,10 +141,6 @@ pub struct RequestRejection {
     pub why: String,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `RequestRejection`")]
-pub use self::RequestRejection as Refusal;
-
 impl RequestRejection {
     pub fn new(why: impl ToString) -> RequestRejection {
         RequestRejection { why: why.to_string() }

@@ -43,10 +43,3 @@ pub mod test_site;
 #[cfg(test)]
 use hostd_node::grants;
 use hostd_node::{auth, background, cluster, config, lease, member, peer, power, preflight, text};
-
-#[doc(hidden)]
-#[deprecated(note = "use `reconcile`")]
-pub mod agent {
-    pub use super::reconcile::event_loop as reconcile;
-    pub use super::reconcile::*;
-}

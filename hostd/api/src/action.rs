@@ -72,7 +72,3 @@ pub struct HostActions {
     #[schema(inline)]
     pub remove: ActionAvailability,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `ActionAvailability`")]
-pub use self::ActionAvailability as Possibility;

@@ -102,7 +102,3 @@ impl AffinityGroupView {
         }
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `AffinityViolationView`")]
-pub use self::AffinityViolationView as BreachView;

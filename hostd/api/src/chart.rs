@@ -76,11 +76,3 @@ pub struct ChartPoint {
     #[schema(nullable = false)]
     pub sent_bytes_per_s: Option<f64>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `ChartSubject`")]
-pub use self::ChartSubject as ChartOf;
-
-#[doc(hidden)]
-#[deprecated(note = "use `HistoryQuery`")]
-pub use self::HistoryQuery as HistoryQuestion;

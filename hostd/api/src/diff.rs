@@ -206,11 +206,3 @@ fn compare(path: &str, before: Value, after: Value, found: &mut Vec<FieldChange>
         (before, after) => found.push(FieldChange { field: path.to_owned(), before, after }),
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `DiffPoint`")]
-pub use self::DiffPoint as Moment;
-
-#[doc(hidden)]
-#[deprecated(note = "use `DifferenceKind`")]
-pub use self::DifferenceKind as What;

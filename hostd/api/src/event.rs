@@ -408,11 +408,3 @@ fn shortened(term: &str) -> String {
 #[cfg(test)]
 #[path = "event_tests.rs"]
 mod tests;
-
-#[doc(hidden)]
-#[deprecated(note = "use `StreamPosition`")]
-pub use self::StreamPosition as Mark;
-
-#[doc(hidden)]
-#[deprecated(note = "use `BOOKMARK_INTERVAL_MS`")]
-pub use self::BOOKMARK_INTERVAL_MS as BOOKMARK_EVERY_MS;

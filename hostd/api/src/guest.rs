@@ -141,11 +141,3 @@ pub struct TrimmedFilesystem {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = Obeyed)]
 pub struct EmptyResponse {}
-
-#[doc(hidden)]
-#[deprecated(note = "use `EmptyResponse`")]
-pub use self::EmptyResponse as Obeyed;
-
-#[doc(hidden)]
-#[deprecated(note = "use `ExecResponse`")]
-pub use self::ExecResponse as ExecAnswer;

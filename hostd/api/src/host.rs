@@ -391,7 +391,3 @@ impl SpmView {
         views.collect()
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `FenceDeviceTestResult`")]
-pub use self::FenceDeviceTestResult as DeviceAnswer;

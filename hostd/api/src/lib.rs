@@ -134,27 +134,3 @@ pub const PICTURE_PROTOCOL: &str = "quorate-picture";
 pub const PORT_PROTOCOL: &str = "quorate-tcp";
 /// Media type of a [`Problem`].
 pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
-
-#[doc(hidden)]
-#[deprecated(note = "use `diff`")]
-pub mod difference {
-    pub use super::diff::*;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `users`")]
-pub mod people {
-    pub use super::users::*;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `simulation`")]
-pub mod rehearsal {
-    pub use super::simulation::*;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `display`")]
-pub mod words {
-    pub use super::display::*;
-}

@@ -232,19 +232,3 @@ pub struct RowsMark {
     /// The serving host's time, Unix time in ms.
     pub at: u64,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `DeletedRows`")]
-pub use self::DeletedRows as Gone;
-
-#[doc(hidden)]
-#[deprecated(note = "use `RowInputs`")]
-pub use self::RowInputs as Scene;
-
-#[doc(hidden)]
-#[deprecated(note = "use `LocalRowInputs`")]
-pub use self::LocalRowInputs as Beside;
-
-#[doc(hidden)]
-#[deprecated(note = "use `StatusChangeTimes`")]
-pub use self::StatusChangeTimes as Times;

@@ -194,7 +194,3 @@ pub struct FilesystemSample {
     pub total_bytes: u64,
     pub used_bytes: u64,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `SAMPLE_PERIOD_MS`")]
-pub use self::SAMPLE_PERIOD_MS as SAMPLE_EVERY_MS;

@@ -154,10 +154,6 @@ impl SignInLink {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `SignInMethods`")]
-pub use self::SignInMethods as SignInWays;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -54,15 +54,3 @@ pub enum PredictedOutcomeKind {
     Moves,
     Waits,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `Scenario`")]
-pub use self::Scenario as Suppose;
-
-#[doc(hidden)]
-#[deprecated(note = "use `PredictedOutcomeKind`")]
-pub use self::PredictedOutcomeKind as Fate;
-
-#[doc(hidden)]
-#[deprecated(note = "use `PredictedOutcomeView`")]
-pub use self::PredictedOutcomeView as FateView;

@@ -99,7 +99,3 @@ pub struct SiteUpgrade {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LeaveRequest {}
-
-#[doc(hidden)]
-#[deprecated(note = "use `HostJoinResponse`")]
-pub use self::HostJoinResponse as HostJoinAnswer;

@@ -37,10 +37,6 @@ pub fn of_name(name: &str) -> Uuid {
     uuid::Builder::from_custom_bytes(bytes).into_uuid()
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `SeqEntityKind`")]
-pub use self::SeqEntityKind as Seqed;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -577,18 +577,6 @@ impl PlacementExplanationView {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `EmptyBody`")]
-pub use self::EmptyBody as NoBody;
-
-#[doc(hidden)]
-#[deprecated(note = "use `RestartBackoffView`")]
-pub use self::RestartBackoffView as SetbackView;
-
-#[doc(hidden)]
-#[deprecated(note = "use `PlacementExplanationView`")]
-pub use self::PlacementExplanationView as WhyView;
-
 #[cfg(test)]
 mod tests {
     use super::*;

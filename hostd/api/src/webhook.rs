@@ -117,10 +117,6 @@ pub fn signature(secret: &str, unix_s: u64, body: &[u8]) -> String {
     format!("t={unix_s},v1={hex}")
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `DeliveryFailureView`")]
-pub use self::DeliveryFailureView as StuckView;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -43,7 +43,3 @@ fn created_id(created: Created) -> String {
         Created::AffinityGroup(id) => id.to_string(),
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `WriteResponse`")]
-pub use self::WriteResponse as WriteAnswer;

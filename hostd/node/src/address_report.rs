@@ -25,12 +25,6 @@ pub fn task(member: Arc<Member>) -> Task {
     Task::new("address-report", REPORT_INTERVAL, member, |member| report(member).boxed()).real_time()
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `task`")]
-pub async fn run(member: Arc<Member>) {
-    task(member).run().await;
-}
-
 async fn report(member: &Member) -> PassResult {
     let Some(address) = changed_address(member, &member.fold().state, member.own()) else { return Ok(Pass::Done) };
     let is_reporting = |host| member.reported_addresses.get(host, Instant::now()).is_some();

@@ -42,12 +42,6 @@ pub async fn handle_join(member: &Arc<Member>, request: HostJoinRequest) -> Resu
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `handle_join`")]
-pub async fn ask_leader(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinResponse, Problem> {
-    handle_join(member, request).await
-}
-
 async fn forward(member: &Member, leader: HostId, request: &HostJoinRequest) -> Result<HostJoinResponse, Problem> {
     let internal = |error: serde_json::Error| Problem::new(Code::Internal, error.to_string());
     let body = serde_json::to_vec(request).map_err(internal)?;

@@ -324,14 +324,6 @@ impl From<AuthError> for Problem {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `PresentedCredentials`")]
-pub use self::PresentedCredentials as Shown;
-
-#[doc(hidden)]
-#[deprecated(note = "use `AuthError`")]
-pub use self::AuthError as Refusal;
-
 #[cfg(test)]
 mod tests {
     use hostd_api::JoinToken;

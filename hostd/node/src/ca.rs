@@ -19,7 +19,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use statemachine::HostId;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use crate::background::{Pass, PassResult, Task};
 use crate::peer::kind;
@@ -162,12 +161,6 @@ impl CaKeyStore {
         .on_change(elections)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "`Member::start` starts this task")]
-    pub async fn keep(self, cancel: CancellationToken) {
-        cancel.run_until_cancelled(self.task().run()).await;
-    }
-
     async fn pass(&self, confirmations: &mut Confirmations) -> PassResult {
         let reconciled = self.reconcile().await;
         self.node.set_may_vote_alone(self.has_key());
@@ -268,10 +261,6 @@ impl PeerHandler for KeyHandler {
         .boxed()
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `CaKeyStore`")]
-pub use self::CaKeyStore as Authority;
 
 #[cfg(test)]
 mod tests {

@@ -174,7 +174,3 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
         self.status().voters
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `ClusterRequestError`")]
-pub use self::ClusterRequestError as Unanswered;

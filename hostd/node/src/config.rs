@@ -674,18 +674,6 @@ pub struct SampleRetention {
     pub bytes: u64,
 }
 
-impl Config {
-    #[doc(hidden)]
-    #[deprecated(note = "use `suspended_dir`")]
-    pub fn asleep_dir(&self) -> PathBuf {
-        self.suspended_dir()
-    }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `SampleRetention`")]
-pub use self::SampleRetention as Keep;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -62,10 +62,6 @@ impl<T: Clone> PeerReports<T> {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `save_peers`")]
-pub use self::save_peers as keep;
-
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;

@@ -62,21 +62,3 @@ pub mod watchdog;
 pub mod work_limit;
 
 pub use power::{guest_documents, guest_secrets};
-
-#[doc(hidden)]
-#[deprecated(note = "use `ca`")]
-pub mod authority {
-    pub use super::ca::*;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `leader_tasks`")]
-pub mod duties {
-    pub use super::leader_tasks::*;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `preflight`")]
-pub mod placing {
-    pub use super::preflight::*;
-}

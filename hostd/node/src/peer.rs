@@ -383,7 +383,3 @@ fn no_details(fold: &Fold, host: HostId, status: reqwest::StatusCode) -> Problem
     let name = fold.state.hosts.get(&host).map_or_else(|| host.to_string(), |host| host.name.clone());
     Problem::new(Code::HostUnreachable, format!("host {name} responded with {status} and no details"))
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `consensus::causes::in_full`")]
-pub use consensus::causes::in_full as chain;

@@ -152,18 +152,6 @@ impl Upgrades {
             .on_change_of(folds, move |fold| order(fold, own))
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `task`")]
-    pub async fn execute_orders(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
-        self.task(cluster.clone(), grant).run_until_closed(cluster.watch_fold()).await;
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `task`")]
-    pub async fn obey(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
-        self.task(cluster.clone(), grant).run_until_closed(cluster.watch_fold()).await;
-    }
-
     fn path(&self, order: Seq, extension: &str) -> PathBuf {
         self.directory.join(format!("{order}.{extension}"))
     }

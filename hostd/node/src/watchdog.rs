@@ -84,15 +84,6 @@ pub fn facts_task(status: watch::Receiver<WatchdogStatus>, facts: watch::Sender<
         .on_change(status)
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `facts_task`")]
-pub async fn keep(status: watch::Receiver<WatchdogStatus>, facts: watch::Sender<HostFacts>) {
-    tokio::select! {
-        () = facts_task(status, facts.clone()).run() => {}
-        () = facts.closed() => {}
-    }
-}
-
 async fn copy_timeout(status: &watch::Receiver<WatchdogStatus>, facts: &watch::Sender<HostFacts>) -> PassResult {
     let timeout_ms = timeout_ms(&status.borrow());
     facts.send_if_modified(|facts| std::mem::replace(&mut facts.watchdog_timeout_ms, timeout_ms) != timeout_ms);

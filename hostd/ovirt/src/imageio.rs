@@ -160,7 +160,3 @@ async fn read_extents(site: &Site, transfer: &Transfer, source: Source, etag: &s
         false => Err(Fault::conflict("the disk has changed since the transfer began; start a new transfer")),
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `TransferAction`")]
-pub use self::TransferAction as Step;

@@ -12,10 +12,9 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
-use hostd_node::admission::{Admission, Listener};
+use hostd_node::admission::Listener;
 use statemachine::SiteId;
 use thiserror::Error;
 use tokio::net::{TcpListener, UnixListener};
@@ -24,7 +23,6 @@ use tokio_util::sync::CancellationToken;
 use self::handshake::Handshaker;
 use self::http::Client;
 use crate::auth::Peer;
-use crate::config::Limits;
 
 /// HTTP/2 is for browsers, which open at most six HTTP/1.1 connections, so a seventh portal tab would hang. Clients
 /// that upgrade a connection use HTTP/1.1, as do other hosts and the clients of every release.
@@ -99,42 +97,4 @@ pub async fn https(
             }
         });
     }
-}
-
-fn default_admission(cancel: &CancellationToken) -> Arc<Admission> {
-    Admission::new(Limits::default(), &[], cancel.clone())
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `local`")]
-pub async fn unix(listener: UnixListener, router: Router, cancel: CancellationToken) {
-    let listener = Listener::new(listener, &default_admission(&cancel));
-    local(listener, router, cancel).await;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `https`")]
-pub async fn tls(
-    listener: TcpListener,
-    config: Arc<rustls::ServerConfig>,
-    site: SiteId,
-    router: Router,
-    cancel: CancellationToken,
-) {
-    let listener = Listener::new(listener, &default_admission(&cancel));
-    https(listener, config, site, router, cancel).await;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `https`")]
-pub async fn tls_with_idle_timeout(
-    listener: TcpListener,
-    config: Arc<rustls::ServerConfig>,
-    site: SiteId,
-    router: Router,
-    cancel: CancellationToken,
-    idle_timeout: Duration,
-) {
-    let listener = Listener::new(listener, &default_admission(&cancel)).with_idle_timeout(idle_timeout);
-    https(listener, config, site, router, cancel).await;
 }

@@ -53,9 +53,3 @@ use hostd_node::{
     admit, auth, background, ca, cluster, config, facts, grants, journal, leader_tasks, lease, member, metrics, past,
     peer, power, preflight, renewal, text, upgrade, watchdog, work_limit,
 };
-
-#[doc(hidden)]
-#[deprecated(note = "use `users`")]
-pub mod people {
-    pub use super::users::*;
-}

@@ -110,10 +110,6 @@ impl SignIns {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `LINK_LIFETIME`")]
-pub use self::LINK_LIFETIME as LINK_LASTS;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -42,7 +42,3 @@ pub fn explain_connection_error(why: String) -> String {
         false => why,
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `explain_connection_error`")]
-pub use self::explain_connection_error as unreached;

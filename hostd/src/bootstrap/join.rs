@@ -61,12 +61,6 @@ pub async fn request_join(
     Ok(identity)
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `request_join`")]
-pub async fn ask_site(config: &Config, clock: &Arc<dyn Clock>, text: &SecretText) -> Result<Identity, BootstrapError> {
-    request_join(config, clock, text).await
-}
-
 /// Records the role before the site is contacted. A failed join may have left the other one behind.
 pub(crate) fn set_witness(config: &Config, is_witness: bool) -> Result<(), BootstrapError> {
     let (directory, path) = (config.identity_dir(), facts::witness_file(config));

@@ -118,9 +118,3 @@ impl From<BootstrapError> for Problem {
         Problem::new(code, in_full(&error))
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `ca`")]
-pub mod authority {
-    pub use super::ca::*;
-}

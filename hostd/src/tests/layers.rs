@@ -129,7 +129,7 @@ fn only_the_admission_layer_accepts_and_serves_connections() {
         ("ListenerStream", &[]),
         ("axum::serve", &[]),
         ("server::conn", &["rest/src/serve/http.rs"]),
-        ("Admission::new(", &["src/daemon.rs", "rest/src/serve.rs"]),
+        ("Admission::new(", &["src/daemon.rs"]),
         ("Requester::authenticate(", &["src/ovirt_api/backend.rs", "rest/src/api/extract.rs"]),
     ];
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));

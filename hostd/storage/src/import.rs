@@ -21,10 +21,6 @@ pub struct DiscoveredDomain {
     pub ovirt: Option<ovirt::Domain>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `DiscoveredDomain`")]
-pub use self::DiscoveredDomain as Found;
-
 /// The Quorate domains on the medium. A domain without a metadata record was not created completely, and is skipped.
 fn quorate_domains(medium: &Medium) -> Result<Vec<Store>> {
     let store = |id: DomainId, layout| Store { id, medium: medium.clone(), layout };
@@ -83,7 +79,3 @@ pub fn discover(medium: &Medium, state: &State) -> Result<DiscoveredDomain> {
         ovirt: None,
     })
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `discover`")]
-pub use self::discover as look;

@@ -70,16 +70,6 @@ pub use self::nfs::mount_repository;
 pub use self::repository::{repository_location, with_repository_settings};
 pub use error::{Error, PathContext, Result};
 
-#[doc(hidden)]
-#[deprecated(note = "use `PathContext`")]
-pub use self::PathContext as At;
-
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `metadata`")]
-pub mod records {
-    pub use super::metadata::*;
 }

@@ -32,10 +32,6 @@ pub struct LogicalVolume {
     pub extents: Vec<Extents>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `LogicalVolume`")]
-pub use self::LogicalVolume as Logical;
-
 /// The LVM label at the start of a physical volume.
 pub struct Label {
     pub id: String,

@@ -15,10 +15,6 @@ pub struct RecordedMetadata {
     of_snapshots: BTreeSet<VolumeId>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `RecordedMetadata`")]
-pub use self::RecordedMetadata as Recorded;
-
 impl RecordedMetadata {
     pub(crate) fn of(head: Head, description: Description) -> RecordedMetadata {
         let (mut volumes, mut tops, mut of_snapshots) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());

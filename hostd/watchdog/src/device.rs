@@ -119,12 +119,6 @@ impl Device {
     pub fn set_armed_on_exit(&mut self, resets: bool) {
         self.resets = resets;
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `set_armed_on_exit`")]
-    pub fn let_it_reset(&mut self, resets: bool) {
-        self.set_armed_on_exit(resets)
-    }
 }
 
 impl Drop for Device {

@@ -235,12 +235,6 @@ impl Guests {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `discover`")]
-    pub fn look(&self) {
-        self.discover()
-    }
-
     fn count(&self, predicate: impl Fn(LeaseState) -> bool) -> usize {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.values().filter(|guest| predicate(*guest.known())).count()
@@ -267,12 +261,6 @@ impl Guests {
         let (now_ns, drain_ns) = (now_ns(), self.drain_ns());
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.values().find(|guest| guest.known().is_overdue(now_ns, drain_ns)).map(|guest| guest.name.clone())
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `overdue_guest_name`")]
-    pub fn disobedient(&self) -> Option<String> {
-        self.overdue_guest_name()
     }
 }
 

@@ -54,10 +54,6 @@ pub enum WatchdogStatus {
     Unarmed { why: String },
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `WatchdogStatus`")]
-pub use self::WatchdogStatus as Word;
-
 /// The status socket for hostd. `run_dir` comes from `hostd.toml`.
 pub fn socket(run_dir: &Path) -> PathBuf {
     run_dir.join("watchdog.sock")

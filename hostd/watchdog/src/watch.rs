@@ -36,10 +36,6 @@ pub struct LeaseMonitor {
     pub device: Option<PathBuf>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `LeaseMonitor`")]
-pub use self::LeaseMonitor as Watch;
-
 impl LeaseMonitor {
     /// Runs until `stop`, and then until every guest with a lease has quiesced or exited. The device is armed only when
     /// hostd first connects or a guest has a lease, so a machine that is not a host is never reset.

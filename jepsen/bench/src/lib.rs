@@ -128,9 +128,3 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<bool> {
     })?;
     Ok(true)
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `synthetic`")]
-pub mod words {
-    pub use super::synthetic::*;
-}

@@ -42,10 +42,6 @@ pub struct LoadResult {
     pub took_us: Histogram<u64>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `LoadResult`")]
-pub use self::LoadResult as Measured;
-
 impl LoadResult {
     pub fn rate(&self) -> f64 {
         self.answers as f64 / self.seconds
@@ -115,10 +111,4 @@ fn payload(client: usize, n: u64, bytes: usize) -> String {
 /// The creation time that is embedded in a payload.
 pub fn sent_ns(payload: &str) -> Option<u64> {
     payload.strip_prefix("t=")?.split(' ').next()?.parse().ok()
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `sent_ns`")]
-pub fn asked_ns(payload: &str) -> Option<u64> {
-    sent_ns(payload)
 }

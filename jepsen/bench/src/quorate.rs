@@ -82,10 +82,6 @@ pub struct SnapshotInfo {
     pub took: Duration,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `SnapshotInfo`")]
-pub use self::SnapshotInfo as Written;
-
 impl SnapshotInfo {
     fn of(line: &str) -> Option<SnapshotInfo> {
         let (_, fields) = line.split_once("wrote a snapshot of the state")?;
@@ -217,12 +213,6 @@ impl Quorate {
         let ca = Certificate::from_pem(&std::fs::read(self.dir.join("host1/data/identity/ca.pem"))?)?;
         let builder = reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy();
         Ok((builder.add_root_certificate(ca).build()?, self.token.clone(), (0..MEMBERS).map(url).collect()))
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `client_settings`")]
-    pub fn door(&self) -> anyhow::Result<(reqwest::Client, String, Vec<String>)> {
-        self.client_settings()
     }
 
     /// Extracts only the payload of each event, as the etcd watchers do.

@@ -42,6 +42,3 @@ pub fn put(bytes: &mut [u8], at: usize, value: &[u8]) {
     place[..len].copy_from_slice(&value[..len]);
 }
 
-#[doc(hidden)]
-#[deprecated(note = "has no effect: the VMM no longer uses a qcow2 library")]
-pub fn let_the_library_panic() {}

@@ -43,11 +43,6 @@ impl Recorder {
         self.state().holds_memory = false;
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `release`")]
-    pub fn let_go(&self) {
-        self.release()
-    }
 
     pub fn interrupt(&self) -> Option<Arc<dyn VirtioInterrupt>> {
         self.state().active.as_ref().map(|active| Arc::clone(&active.interrupt))

@@ -168,9 +168,6 @@ pub fn check_usable(fold: &Fold) {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `check_usable`")]
-pub use self::check_usable as look_at;
 
 fn candidate(number: u8) -> HostCandidate {
     HostCandidate {

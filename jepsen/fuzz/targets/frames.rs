@@ -23,7 +23,7 @@ use fuzz::site::{self, LEADER, SmallSite};
 use fuzz::{Pieces, joined, keep_samples, log, sealed};
 use hostd_api::site::HostJoinRequest;
 use hostd_node::grants::lease_manager::{LeaseManager, Timers};
-use hostd_node::grants::wire::{Grant, GrantResponse, HEARTBEAT, Heartbeat, Nonce, Refusal};
+use hostd_node::grants::wire::{Grant, GrantRejection, GrantResponse, HEARTBEAT, Heartbeat, Nonce};
 use hostd_node::peer::kind;
 use libfuzzer_sys::fuzz_target;
 use serde::Serialize;
@@ -221,7 +221,7 @@ fn samples() -> Vec<Vec<u8>> {
         served(codec::encode(&Ok::<Answer, String>(answer))),
         (RESPONSE, vec![1, b'n', b'o']),
         (GRANT, GrantResponse::Granted(grant).encode().to_vec()),
-        (GRANT, GrantResponse::Refused(Refusal::NotReady).encode().to_vec()),
+        (GRANT, GrantResponse::Refused(GrantRejection::NotReady).encode().to_vec()),
         (PULLED, codec::encode(&PullResponse { what: Committed::Batches { batches, head }, outlook: outlook.clone() })),
         (PULLED, codec::encode(&PullResponse { what: Committed::Snapshot { manifest: vec![1, 2, 3] }, outlook })),
         (STREAM, [sealed(RecordKind::RaftAppend, b"one"), sealed(RecordKind::RaftAppend, b"")].concat()),

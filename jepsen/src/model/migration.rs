@@ -41,10 +41,6 @@ pub struct MigrationState {
     outcomes: Vec<Outcome>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `MigrationState`")]
-pub use self::MigrationState as State;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Stand,

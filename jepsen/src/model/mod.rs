@@ -134,10 +134,6 @@ pub struct ModelCheckResult {
     pub broken: Option<(&'static str, Vec<String>)>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `ModelCheckResult`")]
-pub use self::ModelCheckResult as Tried;
-
 fn check_model<M>(model: M) -> ModelCheckResult
 where
     M: Model + Send + Sync + 'static,

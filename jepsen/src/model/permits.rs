@@ -122,10 +122,6 @@ pub struct PermitsState {
     has_stormed: bool,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `PermitsState`")]
-pub use self::PermitsState as State;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Time passes.

@@ -24,10 +24,6 @@ pub struct StorageState {
     objects: Vec<u8>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `StorageState`")]
-pub use self::StorageState as State;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// The first manager's host is fenced, and the other takes over.

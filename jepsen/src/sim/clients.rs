@@ -154,12 +154,6 @@ impl Clients {
         self.open.insert(id, pending);
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `submit`")]
-    pub fn ask(&mut self, command: Command, now_ms: u64) {
-        self.submit(command, now_ms);
-    }
-
     pub fn is_idle(&self) -> bool {
         self.open.is_empty()
     }

@@ -48,10 +48,6 @@ pub enum CoveragePoint {
     MigrationsUndone,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `CoveragePoint`")]
-pub use self::CoveragePoint as Met;
-
 impl CoveragePoint {
     /// A campaign fails while one of these is zero.
     pub const REQUIRED: [CoveragePoint; 21] = [

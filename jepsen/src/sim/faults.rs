@@ -115,19 +115,11 @@ pub enum OutageKind {
     WithoutHostd,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `OutageKind`")]
-pub use self::OutageKind as Gone;
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedFault {
     pub at_ms: u64,
     pub fault: Fault,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `PlannedFault`")]
-pub use self::PlannedFault as Planned;
 
 impl PlannedFault {
     /// The time until which the workload must continue.

@@ -77,10 +77,6 @@ pub enum SpontaneousExit {
     Traceless,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `SpontaneousExit`")]
-pub use self::SpontaneousExit as OwnEnd;
-
 /// A guest event, which the checker collects after each step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GuestEvent {
@@ -116,10 +112,6 @@ pub enum GuestEvent {
         epoch: Epoch,
     },
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestEvent`")]
-pub use self::GuestEvent as Sight;
 
 #[derive(Default)]
 pub struct Machine {
@@ -237,12 +229,6 @@ impl Machine {
             vmm.stands_for = None;
             self.sights.push(GuestEvent::WentOn { vm });
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `resume`")]
-    pub fn go_on(&mut self, vm: VmId, migration: MigrationId) {
-        self.resume(vm, migration)
     }
 
     /// hostd confirms an epoch up to a deadline of its own boot.

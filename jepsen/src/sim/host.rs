@@ -53,10 +53,6 @@ const RETENTION: Retention =
 #[derive(Clone, Default)]
 pub struct FatalExit(Arc<Mutex<Option<String>>>);
 
-#[doc(hidden)]
-#[deprecated(note = "use `FatalExit`")]
-pub use self::FatalExit as Ending;
-
 impl Exit for FatalExit {
     fn fatal(&self, why: &dyn Display) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| why.to_string());
@@ -274,12 +270,6 @@ impl Host {
         if let Some(process) = &mut self.process {
             process.was_stopped = true;
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `resume`")]
-    pub fn go_on(&mut self) {
-        self.resume()
     }
 
     pub fn runs(&self) -> bool {

@@ -40,10 +40,6 @@ pub struct Incarnation {
     pub number: u64,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `Incarnation`")]
-pub use self::Incarnation as Life;
-
 struct Endpoint {
     life: u64,
     runtime: Handle,

@@ -25,10 +25,6 @@ pub enum FenceDeviceBehavior {
     Dead,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `FenceDeviceBehavior`")]
-pub use self::FenceDeviceBehavior as Mood;
-
 impl FenceDeviceBehavior {
     pub const ALL: [FenceDeviceBehavior; 6] = [
         FenceDeviceBehavior::Obeys,

@@ -12,10 +12,6 @@ use rand::{Rng, RngExt, SeedableRng, TryRng};
 /// The simulator's RNG.
 pub struct SimRng(Xoshiro256PlusPlus);
 
-#[doc(hidden)]
-#[deprecated(note = "use `SimRng`")]
-pub use self::SimRng as Dice;
-
 impl SimRng {
     pub fn new(seed: u64) -> SimRng {
         SimRng(Xoshiro256PlusPlus::seed_from_u64(seed))

@@ -20,10 +20,6 @@ pub enum TraceVerbosity {
     Packets,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `TraceVerbosity`")]
-pub use self::TraceVerbosity as Prints;
-
 impl Trace {
     pub fn new(prints: TraceVerbosity) -> Trace {
         Trace { hasher: Arc::default(), prints }

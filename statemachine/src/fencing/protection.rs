@@ -291,7 +291,3 @@ pub const WATCHDOG_ALARM_PREFIX: &str = "fencing is disarmed, but the watchdog c
 pub fn single_voter_warning(voter: &str) -> String {
     reasons::single_voter(&voter)
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `ProtectionGap`")]
-pub use self::ProtectionGap as Gap;

@@ -148,7 +148,3 @@ pub fn rank_among(
     };
     (explanation, ranked)
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `AffinityViolation`")]
-pub use self::AffinityViolation as Breach;

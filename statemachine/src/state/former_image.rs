@@ -131,10 +131,6 @@ impl From<StateImage> for State {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `ImageExtension`")]
-pub use self::ImageExtension as Newer;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -88,7 +88,3 @@ pub enum Liveness {
     /// No response for 10 s.
     Unreachable,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `AdministrativeState`")]
-pub use self::AdministrativeState as Administrative;

@@ -39,7 +39,3 @@ pub enum DeviceReport {
 impl DeviceReport {
     pub const MAX_WORDS: usize = 256;
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `PendingHotplugs`")]
-pub use self::PendingHotplugs as Plugs;

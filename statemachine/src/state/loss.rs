@@ -15,7 +15,3 @@ pub struct HostLoss {
     /// The evidence that its guests have stopped.
     pub evidence: Option<ReleaseEvidence>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `HostLoss`")]
-pub use self::HostLoss as Loss;

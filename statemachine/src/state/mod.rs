@@ -225,7 +225,3 @@ impl State {
         self.tokens.iter().find(|(_, token)| &token.secret_hash == secret_hash).map(|(id, token)| (*id, token))
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `DeviceReport`")]
-pub type DeviceWord = DeviceReport;

@@ -45,10 +45,6 @@ impl RestartBackoff {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `RestartBackoff`")]
-pub use self::RestartBackoff as Setback;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -268,10 +268,6 @@ pub enum Created {
     Template(crate::ids::TemplateId),
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `IdempotencyRecord`")]
-pub use self::IdempotencyRecord as Remembered;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -60,15 +60,3 @@ impl Suspension {
         }
     }
 }
-
-impl Suspension {
-    #[doc(hidden)]
-    #[deprecated(note = "use `suspended`")]
-    pub fn asleep(&self) -> Option<&SavedGuestFile> {
-        self.suspended()
-    }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `SavedGuestFile`")]
-pub use self::SavedGuestFile as Saved;

@@ -250,12 +250,6 @@ impl Scope {
             Scope::Project(_) => reasons::SCOPE_PROJECT,
         }
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `display_name`")]
-    pub fn in_words(self) -> &'static str {
-        self.display_name()
-    }
 }
 
 /// Each role includes the permissions of those before it.

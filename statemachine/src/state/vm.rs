@@ -60,12 +60,6 @@ impl Vm {
         self.desired == Desired::Running && self.last_exit.as_ref().is_some_and(|exit| exit.at > self.desired_at)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `is_restarting`")]
-    pub fn starts_again(&self) -> bool {
-        self.is_restarting()
-    }
-
     /// Whether the VM is restarted, on any host, after this exit.
     pub fn restarts_after(&self, reason: ExitReason) -> bool {
         match (self.run_strategy, reason) {

@@ -97,7 +97,3 @@ pub(crate) fn wait_ms(state: &State, command: &StorageCommand) -> u64 {
     let next = to_prestart(state, name).and_then(|vm| state.vms.get(&vm));
     if next.is_some_and(has_crashed) { PRESTART_RETRY_MS } else { 0 }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `UPLOAD_LIFETIME_MS`")]
-pub use self::UPLOAD_LIFETIME_MS as UPLOAD_LASTS_MS;

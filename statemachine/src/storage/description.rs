@@ -126,7 +126,3 @@ impl Description {
         Some(Description { name: domain.name.clone(), layout: domain.layout.clone(), items })
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `DomainRecord`")]
-pub use self::DomainRecord as Described;

@@ -274,12 +274,6 @@ impl State {
         trouble.or_else(|| self.registration_error(id, name, host))
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `domain_access_error`")]
-    pub fn out_of_reach(&self, id: DomainId, host: HostId) -> Option<String> {
-        self.domain_access_error(id, host)
-    }
-
     /// Why a host is `NonOperational`: it lacks a required domain that others have.
     pub fn lacks_storage(&self, host: HostId) -> Option<String> {
         let errors = self.domain_troubles.iter_from((host, DomainId::default()));

@@ -606,27 +606,9 @@ impl State {
         job.domains.iter().filter_map(|id| self.domains.get(id)).any(|domain| domain.phase != DomainPhase::Active)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `has_inactive_domain`")]
-    pub fn is_held_up(&self, job: &Job) -> bool {
-        self.has_inactive_domain(job)
-    }
-
     /// The attempt with this token and its job, if it is the job's current attempt.
     pub fn current_attempt(&self, token: Seq) -> Option<(&Attempt, &Job)> {
         let attempt = self.attempts.get(&token)?;
         Some((attempt, self.jobs.get(&attempt.job).filter(|job| job.attempt == Some(token))?))
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `JobProduct`")]
-pub use self::JobProduct as Product;
-
-#[doc(hidden)]
-#[deprecated(note = "use `StepEffect`")]
-pub use self::StepEffect as Then;
-
-#[doc(hidden)]
-#[deprecated(note = "use `JobStep`")]
-pub use self::JobStep as Step;

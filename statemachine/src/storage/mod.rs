@@ -73,13 +73,3 @@ pub fn format_size(bytes: u64) -> String {
         None => format!("{bytes} B"),
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `background_tasks`")]
-pub mod chores {
-    pub use super::background_tasks::*;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `format_size`")]
-pub use self::format_size as size_in_words;

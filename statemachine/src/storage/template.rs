@@ -62,10 +62,4 @@ impl State {
             && self.held_spec(&id, vm).is_none()
             && vm.last_exit.as_ref().is_some_and(|exit| exit.at > member.fresh_at)
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `needs_stateless_reset`")]
-    pub fn is_used_up(&self, id: VmId) -> bool {
-        self.needs_stateless_reset(id)
-    }
 }

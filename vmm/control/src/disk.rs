@@ -138,22 +138,6 @@ fn check_rate(
     Ok(())
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `RateLimit::MAX_IOPS`")]
-pub const MAX_IOPS: u64 = RateLimit::MAX_IOPS;
-
-#[doc(hidden)]
-#[deprecated(note = "use `RateLimit::MIN_BYTES_PER_SECOND`")]
-pub const MIN_BYTES_PER_SECOND: u64 = RateLimit::MIN_BYTES_PER_SECOND;
-
-#[doc(hidden)]
-#[deprecated(note = "use `RateLimit::MAX_BYTES_PER_SECOND`")]
-pub const MAX_BYTES_PER_SECOND: u64 = RateLimit::MAX_BYTES_PER_SECOND;
-
-#[doc(hidden)]
-#[deprecated(note = "use `RateLimit::MIN_BURST_OF_RATE`")]
-pub const MIN_BURST_OF_RATE: u64 = RateLimit::MIN_BURST_OF_RATE;
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};

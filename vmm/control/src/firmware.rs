@@ -15,16 +15,3 @@ pub use validate::{MAX_CODE_BYTES, MAX_ROM_BYTES, check_code, check_option_rom};
 
 /// From the package swtpm, on every supported distribution.
 pub const SWTPM: &str = "/usr/bin/swtpm";
-
-#[doc(hidden)]
-#[deprecated(note = "use `FirmwareLookup`")]
-pub const SEABIOS: &str = kind::SEABIOS;
-#[doc(hidden)]
-#[deprecated(note = "use `FirmwareLookup`")]
-pub const VGA_BIOS: &str = kind::VGA_BIOS[0];
-#[doc(hidden)]
-#[deprecated(note = "use `FirmwareLookup`")]
-pub const OVMF: [&str; 2] = kind::OVMF[0];
-#[doc(hidden)]
-#[deprecated(note = "use `FirmwareLookup`")]
-pub const OVMF_SECURE_BOOT: [&str; 2] = kind::OVMF_SECURE_BOOT[0];

@@ -54,7 +54,3 @@ pub const MAX_LEASE_NS: u64 = 12_500_000_000;
 /// Time from lease expiry until a guest must be quiesced (no running vCPU, no disk I/O in flight). Otherwise the host
 /// is reset.
 pub const QUIESCE_TIMEOUT_NS: u64 = 5_000_000_000;
-
-#[doc(hidden)]
-#[deprecated(note = "use `QUIESCE_TIMEOUT_NS`")]
-pub use self::QUIESCE_TIMEOUT_NS as QUIET_WITHIN_NS;

@@ -38,10 +38,6 @@ pub enum StopReason {
     Throttled,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `StopReason`")]
-pub use self::StopReason as Stop;
-
 impl StopReason {
     fn bit(self) -> u32 {
         match self {
@@ -68,10 +64,6 @@ pub enum GateDecision {
     /// The gate is closed and work is queued for the parked threads.
     Errand,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `GateDecision`")]
-pub use self::GateDecision as Passage;
 
 #[derive(Debug, Default)]
 pub struct RunGate {
@@ -135,10 +127,6 @@ pub struct MemoryAccessGuard<'a> {
     gate: &'a RunGate,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `MemoryAccessGuard`")]
-pub use self::MemoryAccessGuard as Inside;
-
 impl RunGate {
     /// Creates an open gate.
     pub fn new() -> Arc<Self> {
@@ -163,12 +151,6 @@ impl RunGate {
     pub fn wake_for_work(&self) {
         self.threads().work_generation += 1;
         self.changed.notify_all();
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `wake_for_work`")]
-    pub fn send_on_errands(&self) {
-        self.wake_for_work();
     }
 
     /// Sets a stop reason and kicks the vCPUs. Does not block.
@@ -285,12 +267,6 @@ impl Ticket<'_> {
     pub fn take_pause_flag(&self) -> bool {
         self.was_paused.take()
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `take_pause_flag`")]
-    pub fn take_standstill(&self) -> bool {
-        self.take_pause_flag()
-    }
 }
 
 impl Drop for Ticket<'_> {
@@ -311,14 +287,6 @@ impl Drop for MemoryAccessGuard<'_> {
             let _threads = self.gate.threads();
             self.gate.changed.notify_all();
         }
-    }
-}
-
-impl RunGate {
-    #[doc(hidden)]
-    #[deprecated(note = "use `notify_when_open`")]
-    pub fn ring_when_open(&self, event: &Arc<EventNotifier>) {
-        self.notify_when_open(event);
     }
 }
 

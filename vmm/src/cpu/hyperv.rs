@@ -105,12 +105,6 @@ pub fn is_exposed(guest_cpuid: &Leaves) -> bool {
     guest_cpuid.value(INTERFACE, 0, Eax) == IS_HV1
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `is_exposed`")]
-pub fn is_told(guest_cpuid: &Leaves) -> bool {
-    is_exposed(guest_cpuid)
-}
-
 /// Adds the enlightenments that KVM supports to a guest's CPUID. Returns it unchanged if there are none.
 pub fn expose(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
     let features: Vec<&Feature> = ENLIGHTENMENTS.iter().filter(|feature| has(supported, feature)).collect();
@@ -154,12 +148,6 @@ pub(crate) fn expose_vcpu_hotplug(guest_cpuid: &mut Leaves) {
     if is_exposed(guest_cpuid) {
         guest_cpuid.entry(FEATURES, 0).edx |= CPU_DYNAMIC_PARTITIONING;
     }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `expose`")]
-pub fn tell(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
-    expose(guest_cpuid, supported)
 }
 
 /// Removes the Hyper-V leaves from a guest's CPUID and moves KVM's leaves back to their default base.

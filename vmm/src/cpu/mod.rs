@@ -19,12 +19,6 @@ pub mod sregs;
 pub mod vcpu;
 pub mod work;
 
-#[doc(hidden)]
-#[deprecated(note = "use `work`")]
-pub mod errand {
-    pub use super::work::{WorkItem as Errand, WorkQueue as Errands};
-}
-
 #[cfg(test)]
 mod cpuid_tests;
 #[cfg(test)]

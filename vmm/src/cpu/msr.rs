@@ -130,12 +130,6 @@ pub fn is_exposed(index: u32, guest_cpuid: &Leaves) -> bool {
     })
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `is_exposed`")]
-pub fn is_told(index: u32, guest_cpuid: &Leaves) -> bool {
-    is_exposed(index, guest_cpuid)
-}
-
 /// The MSRs that can hold guest state on this KVM: all that it lists, so that those of newer versions are included, and
 /// the known unlisted ones.
 pub fn to_save(kvm: &Kvm) -> Result<Vec<u32>, KvmError> {
@@ -182,12 +176,6 @@ pub fn write(vcpu: &VcpuFd, entries: &[kvm_msr_entry]) -> Result<(), MsrError> {
         }
     }
     Ok(())
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `set_as_firmware_does`")]
-pub fn set_boot_msrs(vcpu: &VcpuFd) -> Result<(), KvmError> {
-    set_as_firmware_does(vcpu)
 }
 
 #[cfg(test)]

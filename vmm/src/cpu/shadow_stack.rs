@@ -18,12 +18,6 @@ pub fn is_exposed(guest_cpuid: &Leaves) -> bool {
     guest_cpuid.value(0x7, 0, Register::Ecx) >> 7 & 1 == 1
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `is_exposed`")]
-pub fn is_told(guest_cpuid: &Leaves) -> bool {
-    is_exposed(guest_cpuid)
-}
-
 pub fn pointer(vcpu: &VcpuFd) -> io::Result<u64> {
     let mut value = 0u64;
     let register = kvm_one_reg { id: kvm_x86_reg_kvm(KVM_REG_GUEST_SSP), addr: &raw mut value as u64 };

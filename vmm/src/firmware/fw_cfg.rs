@@ -113,12 +113,6 @@ impl FwCfg {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `make_writable`")]
-    pub fn let_write(&mut self, name: &str, receiver: Receiver) {
-        self.make_writable(name, receiver)
-    }
-
     /// The names of the files in the order of their keys, with the contents of the option ROMs.
     pub(super) fn save_files(&self) -> Vec<(String, Option<Vec<u8>>)> {
         let rom = |key: u16, name: &str| self.contents.get(&key).filter(|_| name.ends_with(".rom")).map(|read| read());

@@ -139,12 +139,6 @@ pub fn add_fw_cfg_files(fw_cfg: &mut FwCfg, smi: &Arc<Mutex<Smi>>) {
     fw_cfg.make_writable(REQUESTED_FEATURES, Box::new(on_write));
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `add_fw_cfg_files`")]
-pub fn tell(fw_cfg: &mut FwCfg, smi: &Arc<Mutex<Smi>>) {
-    add_fw_cfg_files(fw_cfg, smi);
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};

@@ -349,12 +349,6 @@ impl Variables {
         state.tpm.submitted
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `queue_tpm_write`")]
-    pub fn keep_tpm(&self, secrets: Vec<u8>) -> u64 {
-        self.queue_tpm_write(secrets)
-    }
-
     /// Blocks until that state is durable, however long the disk gate stays closed.
     pub fn wait_for_tpm(&self, submitted: u64) {
         let mut state = locked(&self.state);

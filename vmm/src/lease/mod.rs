@@ -345,12 +345,6 @@ impl Lease {
         self.wake.notify();
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `notify_files_received`")]
-    pub fn files_came(&self) {
-        self.notify_files_received()
-    }
-
     /// Opens the disk gate for a new machine if the lease is valid. Atomic with the check, so that it cannot undo a
     /// concurrent expiry.
     pub fn open_disks_if_valid(&self) {

@@ -18,10 +18,6 @@ pub struct DrainResult {
     pub cancelled: u64,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `DrainResult`")]
-pub use self::DrainResult as Drained;
-
 /// The reason why a disk could not be drained or reopened.
 #[derive(Debug, thiserror::Error)]
 pub enum QuiesceError {
@@ -93,10 +89,6 @@ pub struct DiskGate {
 pub struct SubmitGuard<'a> {
     gate: &'a DiskGate,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `SubmitGuard`")]
-pub use self::SubmitGuard as Pass;
 
 impl DiskGate {
     /// Creates an open gate.

@@ -184,10 +184,6 @@ pub enum StartMode {
     Incoming,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `StartMode`")]
-pub use self::StartMode as Beginning;
-
 /// Builds a machine without starting it.
 pub fn build(context: &Context, beginning: StartMode) -> Result<Machine, MachineError> {
     build_with(context, beginning, &Hotplugged::default())

@@ -302,16 +302,6 @@ impl DeviceManager {
         Ok(devices)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "returns only the virtio devices; `machine::build::build` connects all devices")]
-    pub fn open_all(&self, beginning: StartMode) -> Result<Vec<SlotDevice>, PlugError> {
-        let virtio = |(slot, frontend)| match frontend {
-            Frontend::Virtio(device) => Some((slot, device)),
-            Frontend::Emulated(_) => None,
-        };
-        Ok(self.open_frontends(beginning)?.into_iter().filter_map(virtio).collect())
-    }
-
     /// The event sink for the slots of the machine being built.
     pub fn slot_events(&self) -> Arc<dyn SlotEvents> {
         let machine = locked(&self.state).machine + 1;

@@ -105,12 +105,6 @@ impl Graphics {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `prepare_save`")]
-    pub fn look_ahead(&self) {
-        self.prepare_save()
-    }
-
     pub fn save(&self) -> SavedGraphics {
         self.prepare_save();
         let picture = std::mem::take(&mut *locked(&self.framebuffer.packed)).into_saved();

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use vmm_control::DeviceConfig;
 use vmm_control::{ConfigError, DeviceKind, DeviceState, DeviceStatus, DiskConfig, ErrorCode, Fault, VmmConfig};
 
 use crate::devices::block::files::FilesRejection;
@@ -65,10 +66,6 @@ pub enum DeviceRejection {
     },
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `DeviceRejection`")]
-pub use self::DeviceRejection as Refusal;
-
 impl DeviceRejection {
     fn code(&self) -> ErrorCode {
         match self {
@@ -104,10 +101,6 @@ pub struct SlotAssignment {
     pub slot: u8,
     pub ticket: Ticket,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `SlotAssignment`")]
-pub use self::SlotAssignment as Place;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PlugState {
@@ -395,7 +388,3 @@ impl Inventory {
         self.entries.iter().filter_map(status).collect()
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `vmm_control::DeviceConfig`")]
-pub use vmm_control::DeviceConfig;

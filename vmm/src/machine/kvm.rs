@@ -262,12 +262,6 @@ impl KvmVm {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `release_rom_pages`")]
-    pub fn let_go_of_rom(&self) {
-        self.release_rom_pages()
-    }
-
     /// Enables or disables dirty page logging for `memory`, which must be this guest's. Enable it only during pre-copy,
     /// because it splits huge page mappings. After an error it may be enabled for part of the memory.
     pub fn log_dirty_pages(&self, memory: &GuestMemory, on: bool) -> Result<(), KvmError> {

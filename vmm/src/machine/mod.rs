@@ -54,10 +54,6 @@ use crate::vnc::Screen;
 pub use build::{Context, MachineError, StartMode, build};
 pub use fixed::FixedHandles;
 
-#[doc(hidden)]
-#[deprecated(note = "use `StartMode`")]
-pub use self::StartMode as Beginning;
-
 /// Timeout for draining disk I/O when a machine is torn down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Capacity of the queue of endings. It suffices because each vCPU reports once and further requests change nothing.
@@ -77,20 +73,12 @@ pub enum EndReason {
     Fault(String),
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `EndReason`")]
-pub use self::EndReason as Ending;
-
 /// The channel through which vCPUs, devices and the control thread request the end of the machine. Never blocks.
 pub struct EndSender {
     /// `None` only wakes the owner.
     sender: SyncSender<Option<EndReason>>,
     gate: Arc<RunGate>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `EndSender`")]
-pub use self::EndSender as Endings;
 
 impl EndSender {
     pub fn new(gate: Arc<RunGate>) -> (Arc<Self>, EndReceiver) {
@@ -133,10 +121,6 @@ impl VcpuEvents for EndSender {
 
 /// The receiving end, held by the machine's owner.
 pub struct EndReceiver(Receiver<Option<EndReason>>);
-
-#[doc(hidden)]
-#[deprecated(note = "use `EndReceiver`")]
-pub use self::EndReceiver as EndingsReceiver;
 
 impl EndReceiver {
     pub fn wait(&self) -> Result<EndReason, RecvError> {

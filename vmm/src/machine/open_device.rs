@@ -142,12 +142,6 @@ impl Host {
         Arc::new(move |disk| notify(Notice::FilesWanted { disk: disk.to_owned() }))
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `file_requester`")]
-    pub fn ask_for_files(notify: &Arc<dyn Fn(Notice) + Send + Sync>) -> FileRequestCallback {
-        Self::file_requester(notify)
-    }
-
     /// Takes a configured device's backend from the resources that the process was started with.
     pub(super) fn backend(
         &self,

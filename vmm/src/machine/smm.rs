@@ -48,10 +48,6 @@ pub fn check(kvm: &Kvm) -> Result<(), KvmError> {
 #[error("the saved SMRAM is corrupt")]
 pub struct InvalidSmramState;
 
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidSmramState`")]
-pub use self::InvalidSmramState as NoSmram;
-
 /// SMM state that is saved in addition to the bridges, whose registers hold the open and lock bits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -109,12 +105,6 @@ impl Smm {
                 packed.look(number, &piece);
             }
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `prepare_save`")]
-    pub fn look_ahead(&self) {
-        self.prepare_save()
     }
 
     pub fn save(&self) -> SavedSmm {

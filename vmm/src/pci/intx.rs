@@ -67,12 +67,6 @@ impl Pin {
     pub fn resync(&self) {
         self.line.set_level(*locked(&self.line.holders));
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `resync`")]
-    pub fn say_again(&self) {
-        self.resync();
-    }
 }
 
 impl Line {

@@ -166,12 +166,6 @@ impl Slot {
         Effect::Nothing
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `request_removal`")]
-    pub fn ask_removal(&mut self, registers: &mut Registers) -> Effect {
-        self.request_removal(registers)
-    }
-
     /// Removes the device, with or without the guest's consent.
     pub fn take_out(&mut self, registers: &mut Registers) {
         if self.link_is_active(*registers) {

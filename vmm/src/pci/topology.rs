@@ -143,12 +143,6 @@ impl Topology {
         self.forwards_io_ports = true;
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `enable_io_forwarding`")]
-    pub fn hand_ports_on(&mut self) {
-        self.enable_io_forwarding()
-    }
-
     /// Enables I/O port forwarding for one slot, before it is added. The I/O space suffices for only a few root ports.
     pub(crate) fn forward_io_ports_to(&mut self, slot: u8) {
         self.io_slots.push(slot);
@@ -165,12 +159,6 @@ impl Topology {
     /// Sets the event receiver for the slots that are added after this call.
     pub fn set_slot_events(&mut self, events: Arc<dyn SlotEvents>) {
         self.events = events;
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `set_slot_events`")]
-    pub fn tell(&mut self, events: Arc<dyn SlotEvents>) {
-        self.set_slot_events(events);
     }
 
     /// A root port with `device` in it. Returns the device's address after [`PciBus::program`].
@@ -358,12 +346,6 @@ impl PciBus {
         Ok(())
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `request_removal`")]
-    pub fn ask_removal(&self, slot: u8) -> Result<(), PciError> {
-        self.request_removal(slot)
-    }
-
     /// Removes a slot's device without the guest's cooperation. The returned device is reset and unmapped.
     pub fn take_out(&self, slot: u8) -> Result<SharedFunction, PciError> {
         let _guard = locked(&self.config);
@@ -381,12 +363,6 @@ impl PciBus {
     pub fn requested_removals(&self) -> Vec<u8> {
         let ports = self.root.values().filter_map(|function| function.bridge());
         ports.filter(|port| port.removal() != Removal::NotAsked).map(RootPort::slot).collect()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `requested_removals`")]
-    pub fn asked_for(&self) -> Vec<u8> {
-        self.requested_removals()
     }
 
     pub fn config_read(&self, address: PciAddress, register: u16, data: &mut [u8]) {

@@ -41,9 +41,6 @@ pub use confine::{AllowedPaths, ConfineError};
 pub use filter::FilterError;
 pub(crate) use filter::allow_passthrough;
 
-#[doc(hidden)]
-#[deprecated(note = "use `AllowedPaths`")]
-pub use self::AllowedPaths as Reach;
 #[cfg(test)]
 pub(crate) use filter::filter_this_thread;
 pub use role::Role;

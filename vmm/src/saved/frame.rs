@@ -34,10 +34,6 @@ pub const MAX_HEADER_BYTES: u64 = 512 << 10;
 /// Maximum length of a rejection message.
 pub const MAX_REJECTION_BYTES: u64 = 4 << 10;
 
-#[doc(hidden)]
-#[deprecated(note = "use `MAX_REJECTION_BYTES`")]
-pub use self::MAX_REJECTION_BYTES as MAX_WORDS_BYTES;
-
 const PREAMBLE_BYTES: usize = 16;
 const HEAD_BYTES: usize = 16;
 /// Address and number of pages.

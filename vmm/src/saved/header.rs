@@ -131,10 +131,6 @@ pub struct Destination {
     pub scales_tsc: bool,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `Destination`")]
-pub use self::Destination as Here;
-
 /// The reason why a saved guest cannot run on this host.
 #[derive(Debug, thiserror::Error)]
 pub enum HeaderError {

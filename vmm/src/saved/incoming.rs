@@ -79,10 +79,6 @@ pub enum IncomingRejection {
     NotLoaded,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `IncomingRejection`")]
-pub use self::IncomingRejection as IncomingRefusal;
-
 /// The connection that carries the guest, and the bytes read together with the request.
 pub struct Source {
     pub socket: UnixStream,
@@ -195,18 +191,6 @@ impl Incoming {
 
     pub fn mark_loaded(&self) {
         self.change(IncomingPhase::Loaded);
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `mark_running`")]
-    pub fn is_running(&self) -> bool {
-        self.mark_running()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `mark_loaded`")]
-    pub fn is_loaded(&self) {
-        self.mark_loaded()
     }
 
     pub fn has_ended(&self) -> bool {

@@ -47,15 +47,3 @@ pub mod vm;
 mod convergence_tests;
 #[cfg(test)]
 mod dirty_tests;
-
-#[doc(hidden)]
-#[deprecated(note = "use `state::Blob`")]
-pub mod blob {
-    pub use crate::state::Blob;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `cpu_model`")]
-pub mod processor {
-    pub use super::cpu_model::*;
-}

@@ -127,10 +127,6 @@ pub struct GuestCpu {
     pub tsc_khz: u32,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `GuestCpu`")]
-pub use self::GuestCpu as GivenProcessor;
-
 impl Parts {
     fn given(&self) -> GuestCpu {
         locked(&self.processor).clone()
@@ -194,12 +190,6 @@ impl Parts {
         if let Some(smm) = &self.smm {
             smm.prepare_save();
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `prepare_save`")]
-    pub fn look_ahead(&self) {
-        self.prepare_save()
     }
 
     /// The ranges of `memory` that are guest RAM now.
@@ -266,12 +256,6 @@ impl Parts {
     /// Signals pending unplug requests to the guest, so that they are part of the saved state.
     pub fn request_pending_removals(&self) -> Result<(), PartsError> {
         Ok(self.devices.request_pending_removals(&self.pci)?)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `request_pending_removals`")]
-    pub fn ask_for_leaving(&self) -> Result<(), PartsError> {
-        self.request_pending_removals()
     }
 
     /// Saves all state except memory; call after [`settle`](Self::settle). Devices may write to memory until this

@@ -67,10 +67,6 @@ pub enum RoundDecision {
     GiveUp(AbortReason),
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `RoundDecision`")]
-pub use self::RoundDecision as Next;
-
 /// The reason why pre-copy was aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AbortReason {
@@ -82,10 +78,6 @@ pub enum AbortReason {
     #[error("pre-copy did not converge within {seconds} seconds")]
     TooLong { seconds: u64 },
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `AbortReason`")]
-pub use self::AbortReason as GiveUp;
 
 /// The state of the round in progress.
 #[derive(Debug, Clone, Copy, Default)]

@@ -79,10 +79,6 @@ pub enum SaveRejection {
     UnderWay,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `SaveRejection`")]
-pub use self::SaveRejection as SaveRefusal;
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
     Idle,
@@ -144,10 +140,6 @@ pub struct SaveManager {
     progress: Progress,
     dumps: Arc<DumpManager>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `SaveManager`")]
-pub use self::SaveManager as Saves;
 
 /// One save. Dropping it before completion marks it as failed.
 pub struct Session {

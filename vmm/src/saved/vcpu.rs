@@ -113,10 +113,6 @@ pub struct VcpuCapabilities {
     pub scales_tsc: bool,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `VcpuCapabilities`")]
-pub use self::VcpuCapabilities as VcpuAbilities;
-
 impl VcpuCapabilities {
     pub fn of(kvm: &Kvm, vm: &VmFd) -> Result<Self, KvmError> {
         let bytes = usize::try_from(vm.check_extension_int(Cap::Xsave2)).unwrap_or(0);
@@ -250,12 +246,6 @@ impl SavedVcpu {
             Some(value) => self.cpuid.clone().with_arch_capabilities(*value),
             None => self.cpuid.clone(),
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `guest_cpuid`")]
-    pub fn told(&self) -> Leaves {
-        self.guest_cpuid()
     }
 
     /// Restores the state into a vCPU that has not run. `supported` is what this host's KVM offers.

@@ -36,7 +36,3 @@ pub use chain::{Chain, Segments};
 pub use device::{Activation, ActiveQueue, DeviceKind, VirtioDevice, VirtioInterrupt};
 pub use pci::{PciAttachment, VirtioPci};
 pub use queue::{DeviceQueue, QueueError};
-
-#[doc(hidden)]
-#[deprecated(note = "use `PciAttachment`")]
-pub use self::PciAttachment as Place;

@@ -110,10 +110,6 @@ pub struct PciAttachment {
     pub pin: Option<Pin>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `PciAttachment`")]
-pub use self::PciAttachment as Place;
-
 /// A virtio device as a PCI function.
 pub struct VirtioPci {
     device: Arc<dyn VirtioDevice>,
@@ -637,18 +633,5 @@ impl Drop for VirtioPci {
         let mut inner = locked(&self.inner);
         let Inner { bells, port_bells, .. } = &mut *inner;
         [bells, port_bells].into_iter().for_each(|bells| self.doorbells.follow(bells, None));
-    }
-}
-
-impl VirtioPci {
-    #[doc(hidden)]
-    #[deprecated(note = "use `at`")]
-    pub fn integrated(
-        device: Arc<dyn VirtioDevice>,
-        memory: GuestMemory,
-        msi: &dyn MsiSink,
-        io_events: Arc<dyn IoEvents>,
-    ) -> Result<Arc<Self>, TransportError> {
-        Self::at(PciAttachment { is_integrated: true, pin: None }, device, memory, msi, io_events)
     }
 }

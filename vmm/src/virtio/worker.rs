@@ -32,10 +32,6 @@ pub enum PassOutcome {
     At(Duration),
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `PassOutcome`")]
-pub use self::PassOutcome as Pass;
-
 impl PassOutcome {
     /// Combines the results of two parts of a device; the earlier wake-up wins.
     pub fn and(self, other: Self) -> Self {

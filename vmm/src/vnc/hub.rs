@@ -27,9 +27,6 @@ pub const MAX_VIEWERS: usize = 8;
 /// a VM exit.
 pub const SCAN_INTERVAL: Duration = Duration::from_millis(40);
 
-#[doc(hidden)]
-#[deprecated(note = "use `SCAN_INTERVAL`")]
-pub use self::SCAN_INTERVAL as LOOK_EVERY;
 /// Maximum of keys that one viewer may hold down.
 const HELD_KEYS: usize = 32;
 
@@ -54,10 +51,6 @@ pub struct DisplayHandles {
     pub input: Arc<dyn Input>,
     pub damage: Arc<dyn Damage>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `DisplayHandles`")]
-pub use self::DisplayHandles as Shown;
 
 /// One guest's graphical console.
 pub struct Screen {
@@ -328,21 +321,9 @@ impl Viewer {
         })
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `advance`")]
-    pub fn go_on(&mut self, now: Instant) -> Option<Duration> {
-        self.advance(now)
-    }
-
     /// Delays the next scan by twice the encoding time, because the guest's vCPUs may be waiting for this CPU.
     pub fn record_encoding_time(&mut self, time: Duration) {
         self.next_scan = self.next_scan.map(|next| next + 2 * time);
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `record_encoding_time`")]
-    pub fn worked(&mut self, time: Duration) {
-        self.record_encoding_time(time)
     }
 
     /// The bytes to send to the viewer.

@@ -47,20 +47,6 @@ pub enum ConnectionOrigin {
     Before,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `ConnectionOrigin`")]
-pub use self::ConnectionOrigin as Since;
-
 pub use hub::{Damage, DisplayHandles, Screen, TooManyViewers, Viewer};
 pub use serve::{ViewerError, serve_viewer};
 pub use tiles::Pages;
-
-#[doc(hidden)]
-#[deprecated(note = "use `DisplayHandles`")]
-pub use self::DisplayHandles as Shown;
-
-#[doc(hidden)]
-#[deprecated(note = "use `screenshot`")]
-pub mod picture {
-    pub use super::screenshot::*;
-}

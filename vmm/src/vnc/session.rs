@@ -255,12 +255,6 @@ impl Session {
         self.phase == Phase::Running && self.request.is_some() && self.plan.is_empty() && self.output.is_empty()
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `wants_update`")]
-    pub fn wants_news(&self) -> bool {
-        self.wants_update()
-    }
-
     /// Whether a message is incomplete, so that another VMM could not continue the connection.
     pub fn is_sending(&self) -> bool {
         !self.plan.is_empty() || !self.output.is_empty()
@@ -391,12 +385,6 @@ impl Session {
                 self.rectangle([0; 4], encoding::LAST_RECT);
             }
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `advance`")]
-    pub fn go_on(&mut self, scene: &Scene) {
-        self.advance(scene)
     }
 
     fn send_server_init(&mut self, scene: &Scene) {

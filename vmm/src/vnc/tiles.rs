@@ -154,12 +154,6 @@ impl Tiles {
         self.tiles[usize::from(tile)] = Tile { checksum: checksum(pixels), is_stale: false };
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `update_stale`")]
-    pub fn is_new(&mut self, tile: u16, pixels: &[u32]) -> bool {
-        self.update_stale(tile, pixels)
-    }
-
     #[cfg(test)]
     pub fn buffer_bytes(&self) -> usize {
         self.tiles.capacity() * size_of::<Tile>()

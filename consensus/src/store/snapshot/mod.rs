@@ -35,14 +35,6 @@ use crate::store::segments::file::SegmentId;
 use crate::store::segments::{SegmentError, Segments};
 use crate::types::{LogId, Snapshot, StoredMembership};
 
-#[doc(hidden)]
-#[deprecated(note = "use `AppliedSinceSnapshot`")]
-pub use self::AppliedSinceSnapshot as Since;
-
-#[doc(hidden)]
-#[deprecated(note = "use `IncomingSnapshot`")]
-pub use self::IncomingSnapshot as Receiving;
-
 const CURRENT: &str = "current";
 const STATE_SUFFIX: &str = ".state";
 /// The largest chunk that a peer may request.

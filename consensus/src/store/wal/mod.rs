@@ -51,10 +51,6 @@ pub trait WalObserver {
     fn reset(&mut self, purged: LogId);
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `WalObserver`")]
-pub use self::WalObserver as Follow;
-
 /// The next segment's file, preallocated while the current one fills.
 #[derive(Clone, Default)]
 struct Spare(Arc<std::sync::Mutex<SpareState>>);
@@ -103,10 +99,6 @@ pub struct OpenedWal {
     /// A tail that never became durable was cut.
     pub torn_tail_cut: bool,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `OpenedWal`")]
-pub use self::OpenedWal as Opened;
 
 fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016}{SUFFIX}"))

@@ -140,7 +140,3 @@ fn head_of_file(path: &Path) -> Option<Vec<u8>> {
     head.resize(HEAD_BYTES, 0);
     Some(head)
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `warnings_with_names`")]
-pub use self::warnings_with_names as doubts_as;

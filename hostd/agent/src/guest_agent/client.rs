@@ -107,17 +107,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `send_command`")]
-    pub async fn ask<T: DeserializeOwned>(
-        &mut self,
-        command: Command,
-        arguments: Option<Value>,
-        within: Duration,
-    ) -> Result<T, AgentError> {
-        self.send_command(command, arguments, within).await
-    }
-
     /// Resyncs if needed, which discards any pending responses to earlier requests.
     pub async fn sync(&mut self) -> Result<(), AgentError> {
         if self.synced {
@@ -176,15 +165,3 @@ fn wire_error(error: WireError, command: Command, limit: usize) -> AgentError {
         WireError::TooLong => AgentError::TooLong { command, limit },
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `IgnoredResponse`")]
-pub use self::IgnoredResponse as Done;
-
-#[doc(hidden)]
-#[deprecated(note = "use `SYNC_TIMEOUT`")]
-pub use self::SYNC_TIMEOUT as SYNC_WITHIN;
-
-#[doc(hidden)]
-#[deprecated(note = "use `MAX_RESPONSE_BYTES`")]
-pub use self::MAX_RESPONSE_BYTES as MAX_ANSWER_BYTES;

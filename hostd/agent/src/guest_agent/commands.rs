@@ -207,15 +207,3 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         self.send_command(command, None::<Value>, RESPONSE_TIMEOUT).await
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `SHUTDOWN_REJECTION_TIMEOUT`")]
-pub const OBEYS_AFTER: Duration = SHUTDOWN_REJECTION_TIMEOUT;
-
-#[doc(hidden)]
-#[deprecated(note = "use `RESPONSE_TIMEOUT`")]
-pub use self::RESPONSE_TIMEOUT as ANSWER_WITHIN;
-
-#[doc(hidden)]
-#[deprecated(note = "use `FREEZE_TIMEOUT`")]
-pub use self::FREEZE_TIMEOUT as FREEZE_WITHIN;

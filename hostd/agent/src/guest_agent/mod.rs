@@ -89,12 +89,6 @@ impl AgentError {
     pub fn needs_reconnect(&self) -> bool {
         matches!(self, AgentError::Closed | AgentError::Io(_))
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `needs_reconnect`")]
-    pub fn is_the_end(&self) -> bool {
-        self.needs_reconnect()
-    }
 }
 
 /// Maps errors of the agent or its connection to API problems.
@@ -109,10 +103,4 @@ impl From<AgentError> for Problem {
         };
         Problem::new(code, error.to_string())
     }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `responses`")]
-pub mod answers {
-    pub use super::responses::*;
 }

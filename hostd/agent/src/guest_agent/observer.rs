@@ -158,12 +158,6 @@ impl Observer {
         self.allowed_queries().find(|(_, due)| *due <= now).map(|(query, _)| query)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `due_query`")]
-    pub fn ask(&self, now: At) -> Option<Query> {
-        self.due_query(now)
-    }
-
     /// When [`due_query`](Self::due_query) or [`report`](Self::report) next returns something.
     pub fn next(&self) -> Option<At> {
         let report = self.has_changes().then(|| self.reported_at.map_or(Duration::ZERO, |at| at + REPORT_INTERVAL));
@@ -255,39 +249,3 @@ impl Observer {
         }
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `Query`")]
-pub type Ask = Query;
-
-#[doc(hidden)]
-#[deprecated(note = "use `QueryResponse`")]
-pub use self::QueryResponse as Answer;
-
-#[doc(hidden)]
-#[deprecated(note = "use `QueryFailure`")]
-pub use self::QueryFailure as NoAnswer;
-
-#[doc(hidden)]
-#[deprecated(note = "use `PING_INTERVAL`")]
-pub use self::PING_INTERVAL as PING_EVERY;
-
-#[doc(hidden)]
-#[deprecated(note = "use `INTERFACES_INTERVAL`")]
-pub use self::INTERFACES_INTERVAL as INTERFACES_EVERY;
-
-#[doc(hidden)]
-#[deprecated(note = "use `OTHER_FACTS_INTERVAL`")]
-pub use self::OTHER_FACTS_INTERVAL as REST_EVERY;
-
-#[doc(hidden)]
-#[deprecated(note = "use `REPORT_INTERVAL`")]
-pub use self::REPORT_INTERVAL as REPORT_EVERY;
-
-#[doc(hidden)]
-#[deprecated(note = "use `RETRY_INTERVAL`")]
-pub use self::RETRY_INTERVAL as RETRY_EVERY;
-
-#[doc(hidden)]
-#[deprecated(note = "use `PING_INTERVAL_MAX`")]
-pub use self::PING_INTERVAL_MAX as SILENCE_MAX;

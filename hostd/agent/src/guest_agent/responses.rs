@@ -212,14 +212,6 @@ pub fn clean_filesystems(raw: RawFilesystems) -> (BTreeSet<GuestFilesystem>, Vec
     (filesystems, uses)
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `TruncatedList`")]
-pub use self::TruncatedList as FirstOf;
-
-#[doc(hidden)]
-#[deprecated(note = "use `MAX_ERROR_BYTES`")]
-pub use self::MAX_ERROR_BYTES as MAX_WORDS_BYTES;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

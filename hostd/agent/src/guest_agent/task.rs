@@ -468,15 +468,3 @@ fn reply_with<T>(reply: ReplyTo<T>, result: Result<T, AgentError>) -> Result<(),
     let _ = reply.send(result);
     if ended { Err(AgentError::Closed) } else { Ok(()) }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestAgentHandle`")]
-pub use self::GuestAgentHandle as AgentOrders;
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestAgentTask`")]
-pub use self::GuestAgentTask as Attendant;
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestAgentChannels`")]
-pub use self::GuestAgentChannels as Ends;

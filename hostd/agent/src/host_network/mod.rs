@@ -55,12 +55,6 @@ impl HostNetwork {
             .backoff(RETRY_DELAY, 2 * RETRY_DELAY)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `task`")]
-    pub async fn run(self) {
-        self.task().run().await;
-    }
-
     async fn pass(&self) -> PassResult {
         let own = self.member.own();
         let (reported, reported_options, level) = {

@@ -22,7 +22,6 @@ use serde::Deserialize;
 use statemachine::state::{GuestStatus, MemoryPages, VmSpec};
 use statemachine::{State, VmId};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 use vmm_control::Call;
 use vmm_control::balloon::BalloonCounters;
 
@@ -79,17 +78,6 @@ pub fn start(
     let task = Task::new("ksm", KSM_INTERVAL, state, |(manager, ksm)| manager.adjust_ksm(ksm.clone()).boxed());
     driver.spawn(task.wait_first());
     receiver
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `start`")]
-pub fn spawn(
-    cluster: Arc<dyn Cluster>,
-    agent: Arc<AgentHandle>,
-    run_dir: &Path,
-    shutdown: &CancellationToken,
-) -> watch::Receiver<MemoryStatus> {
-    start(&TaskDriver::default().until(shutdown), cluster, agent, run_dir)
 }
 
 #[derive(Default)]

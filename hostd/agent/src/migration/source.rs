@@ -159,7 +159,3 @@ pub async fn wait_for_save_result(socket: &Path) -> Result<SaveStatus, TransferE
 #[cfg(test)]
 #[path = "source_tests.rs"]
 mod tests;
-
-#[doc(hidden)]
-#[deprecated(note = "use `wait_for_save_result`")]
-pub use self::wait_for_save_result as sent_whole;

@@ -182,10 +182,6 @@ where
     drained.await.map(|_| ())
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `IncomingMigrations`")]
-pub use self::IncomingMigrations as Incoming;
-
 #[cfg(test)]
 mod tests {
     use statemachine::command::Command;

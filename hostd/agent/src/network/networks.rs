@@ -92,21 +92,6 @@ impl Networks {
         tasks::all(shared, cluster, grant, boot)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `tasks`")]
-    pub fn start(
-        &self,
-        cluster: Arc<dyn Cluster>,
-        grant: watch::Receiver<Option<ConfirmedGrant>>,
-        boot: BootId,
-    ) -> impl Future<Output = ()> + use<> {
-        let running = futures::future::join_all(self.tasks(cluster, grant, boot).into_iter().map(Task::run));
-        async move {
-            running.await;
-            std::future::pending().await
-        }
-    }
-
     /// Creates the tap of a NIC on its bridge or network, and returns a descriptor per queue and the MTU. Blocking.
     pub(crate) fn create_tap(&self, vm: VmId, nic: &Nic, queues: u16) -> Result<(Vec<OwnedFd>, u16), NetworkError> {
         if !nic.is_on_network() {

@@ -20,7 +20,6 @@ use statemachine::command::Command;
 use statemachine::state::HostTopology;
 use statemachine::{BootId, HostId, State, VmId};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use crate::affinity;
 use crate::background::{self, Pass, PassResult, Task, TaskDriver};
@@ -56,18 +55,6 @@ pub fn start(
     let pinner = ThreadPinner { cluster, agent, is_managed: marker.exists(), marker, misplaced };
     driver.spawn(Task::new("cpu-pinning", AFFINITY_INTERVAL, pinner, |pinner| pinner.pass().boxed()).wait_first());
     receiver
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `start`")]
-pub fn spawn(
-    cluster: Arc<dyn Cluster>,
-    agent: Arc<AgentHandle>,
-    boot: BootId,
-    run_dir: &Path,
-    shutdown: &CancellationToken,
-) -> watch::Receiver<MisplacedVcpus> {
-    start(&TaskDriver::default().until(shutdown), cluster, agent, boot, run_dir)
 }
 
 fn accepts_topology(state: &State, host: HostId, boot: BootId) -> bool {

@@ -106,7 +106,3 @@ fn ended(report: &ExitReport) -> GuestExit {
     };
     GuestExit { reason, detail: text::detail(&report.detail) }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `RunDirStatus`")]
-pub use self::RunDirStatus as Found;

@@ -250,10 +250,6 @@ fn set(dir: &Path, file: &str, value: &str) -> io::Result<()> {
     written.map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `ResourceLimits`")]
-pub use self::ResourceLimits as Bounds;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -130,10 +130,6 @@ fn with_context<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::
     move |error| io::Error::new(error.kind(), format!("cannot {operation} {}: {error}", path.display()))
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `create_traversable_dir`")]
-pub use self::create_traversable_dir as make_passage;
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::process::CommandExt;

@@ -611,15 +611,3 @@ impl GuestTask {
         self.events.send((self.vm, self.epoch, event)).await.map_err(|_| AgentGone)
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestEvent`")]
-pub type Told = GuestEvent;
-
-#[doc(hidden)]
-#[deprecated(note = "use `MonitoredGuest`")]
-pub use self::MonitoredGuest as Attended;
-
-#[doc(hidden)]
-#[deprecated(note = "use `ObservedStatus`")]
-pub use self::ObservedStatus as Seen;

@@ -386,12 +386,6 @@ pub fn disable_unsupported_discard(disk: &mut DiskConfig) {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `disable_unsupported_discard`")]
-pub fn ask_device(disk: &mut DiskConfig) {
-    disable_unsupported_discard(disk);
-}
-
 /// Resolves the UEFI variables of a guest that may have none yet. They are created only next to one of its disks, where
 /// the storage is known to be present. Elsewhere, a missing file may mean an unmounted file system, and the guest would
 /// lose its boot entries.
@@ -432,10 +426,6 @@ fn inside(what: &str, path: &Path, allowed: &[PathBuf]) -> Result<PathBuf, Guest
     }
     Ok(target)
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestPaths`")]
-pub use self::GuestPaths as GuestPlaces;
 
 #[cfg(test)]
 mod tests {

@@ -137,10 +137,6 @@ fn names<T: std::str::FromStr>(dir: &Path) -> Result<Vec<T>, MarkError> {
     Ok(entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect())
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `EpochMarks`")]
-pub use self::EpochMarks as Marks;
-
 #[cfg(test)]
 mod tests {
     use super::*;

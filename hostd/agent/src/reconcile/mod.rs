@@ -178,19 +178,6 @@ pub async fn start(
     Ok(AgentHandle { agents, stored, serial_logs: Some(serial_logs), ..handle })
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `start`")]
-pub async fn spawn(
-    config: AgentConfig,
-    dialer: Arc<dyn Dialer>,
-    cluster: Arc<dyn Cluster>,
-    facts: watch::Receiver<HostFacts>,
-    grant: watch::Receiver<Option<ConfirmedGrant>>,
-    publish: watch::Sender<Arc<Vec<GuestView>>>,
-) -> Result<AgentHandle, AgentError> {
-    start(&TaskDriver::default(), config, dialer, cluster, facts, grant, publish).await
-}
-
 /// Like [`start`], with a custom [`Processes`] implementation.
 pub async fn spawn_on(
     processes: Arc<dyn Processes>,
@@ -314,31 +301,3 @@ impl AgentHandle {
 #[cfg(test)]
 #[path = "agent_tests.rs"]
 mod tests;
-
-#[doc(hidden)]
-#[deprecated(note = "use `hostd::cluster`")]
-pub mod cluster {
-    pub use hostd_node::cluster::{Cluster, ClusterRequestError, MembershipStep};
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `ClusterRequestError`")]
-    pub use self::ClusterRequestError as Unanswered;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `preflight`")]
-pub mod able {
-    pub use super::preflight::*;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `directories`")]
-pub mod folders {
-    pub use super::directories::*;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `cgroup`")]
-pub mod group {
-    pub use super::cgroup::*;
-}

@@ -58,12 +58,6 @@ impl Preflight {
         fs::metadata(&self.vmm).err().map(|error| format!("cannot find {vmm}: {error}; check `vmm` in hostd.toml"))
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `host_preflight_failure`")]
-    pub fn impediment(&self) -> Option<String> {
-        self.host_preflight_failure()
-    }
-
     /// The first failed preflight check, or `None` if the guest could start here now. Blocks on the storage of its
     /// files.
     pub fn objection(&self, request: &PreflightRequest) -> Option<String> {
@@ -167,14 +161,6 @@ fn huge_page_shortage(root: &Path, spec: &VmSpec) -> Option<String> {
              boot")
     })
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `Preflight`")]
-pub use self::Preflight as Able;
-
-#[doc(hidden)]
-#[deprecated(note = "use `PreflightHandler`")]
-pub use self::PreflightHandler as AbleHandler;
 
 #[cfg(test)]
 mod tests {

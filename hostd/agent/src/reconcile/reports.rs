@@ -210,24 +210,6 @@ pub async fn propose(cluster: Arc<dyn Cluster>, request: Request) -> ReportResul
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `propose`")]
-pub async fn tell(cluster: Arc<dyn Cluster>, request: Request) -> ReportResult {
-    propose(cluster, request).await
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `ReportResult`")]
-pub type Told = ReportResult;
-
-#[doc(hidden)]
-#[deprecated(note = "use `PendingReport`")]
-pub use self::PendingReport as Owed;
-
-#[doc(hidden)]
-#[deprecated(note = "use `ReportSubject`")]
-pub use self::ReportSubject as Subject;
-
 #[cfg(test)]
 mod tests {
     use super::*;

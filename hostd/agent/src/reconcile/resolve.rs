@@ -311,7 +311,3 @@ impl Resolver {
         }
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `ResolvedSpec`")]
-pub use self::ResolvedSpec as Resolved;

@@ -288,12 +288,6 @@ impl RunDir {
         let tail = String::from_utf8_lossy(tail);
         tail.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default().to_owned()
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `last_log_line`")]
-    pub fn last_words(&self) -> String {
-        self.last_log_line()
-    }
 }
 
 fn probe_lines(probes: &[Probe]) -> String {

@@ -478,15 +478,3 @@ async fn forget(launcher: Launcher, vm: VmId, vm_exists: bool) -> WorkResult {
         None => WorkResult::Again,
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestEventSender`")]
-pub use self::GuestEventSender as News;
-
-#[doc(hidden)]
-#[deprecated(note = "use `WorkResult`")]
-pub use self::WorkResult as Worked;
-
-#[doc(hidden)]
-#[deprecated(note = "use `Discovered`")]
-pub use self::Discovered as Looked;

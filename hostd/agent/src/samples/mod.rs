@@ -85,12 +85,6 @@ impl Sampler {
             .real_time()
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `task`")]
-    pub async fn keep(self, latest: watch::Sender<Option<Arc<Sample>>>) {
-        self.task(latest).run().await;
-    }
-
     async fn measure(&self, sizes: &Sizes, now_ms: u64) -> Sample {
         let (fold, guests) = (self.cluster.fold(), self.agent.running());
         let running = guests.iter().filter(|guest| guest.is_under_permit());
@@ -115,7 +109,3 @@ impl Sampler {
         }
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `LatestSample`")]
-pub use self::LatestSample as Latest;

@@ -136,10 +136,6 @@ fn files(directory: &Path) -> io::Result<Vec<u64>> {
     Ok(files)
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `SampleRetention`")]
-pub use self::SampleRetention as Keep;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

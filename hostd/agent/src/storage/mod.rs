@@ -197,15 +197,6 @@ impl Storage {
         start_planners(driver, &self.log.cluster);
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `start_tasks`")]
-    pub async fn keep(self: Arc<Self>) {
-        let shutdown = self.log.ending.child_token();
-        self.start_tasks(&TaskDriver::default().until(&shutdown));
-        let _guard = shutdown.drop_guard();
-        std::future::pending().await
-    }
-
     /// Runs whether or not this host has a grant.
     async fn watch_leases(self: &Arc<Self>) -> PassResult {
         for (domain, _) in leases::held(self, &self.log.fold().state) {

@@ -118,7 +118,3 @@ pub struct RestoreResponse {
     /// What the restored VM lacks, one sentence each.
     pub warnings: Vec<String>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `RestoreResponse`")]
-pub use self::RestoreResponse as RestoreAnswer;

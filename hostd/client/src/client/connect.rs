@@ -84,12 +84,6 @@ impl Endpoint {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `forwarded_request`")]
-    pub fn passed_on(&self, request: &ForwardedRequest) -> RequestBuilder {
-        self.forwarded_request(request)
-    }
-
     pub(super) fn select_project(&mut self, project: &str) {
         self.base.query_pairs_mut().clear().append_pair(hostd_api::project::PROJECT_PARAMETER, project);
     }

@@ -93,11 +93,3 @@ impl Forwarder {
         let _ = self.current.compare_exchange(by, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `ForwardedRequest`")]
-pub use self::ForwardedRequest as Forwarded;
-
-#[doc(hidden)]
-#[deprecated(note = "use `ForwardedResponse`")]
-pub use self::ForwardedResponse as Answered;

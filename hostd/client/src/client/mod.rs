@@ -133,12 +133,6 @@ impl Client {
         Client { read_options: ReadOptions { at }, ..self }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `reading_at`")]
-    pub fn looking_at(self, at: Option<At>) -> Client {
-        self.reading_at(at)
-    }
-
     /// Reads `path`, whose parts are escaped here.
     pub async fn get<T: DeserializeOwned>(
         &self,
@@ -250,17 +244,6 @@ impl Client {
         timeout: Duration,
     ) -> Result<T, ClientError> {
         self.send_with_timeout(timeout, &|endpoint| endpoint.request(Method::POST, path).json(body)).await
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `post_query`")]
-    pub async fn ask<T: DeserializeOwned>(
-        &self,
-        path: &[&str],
-        body: &(impl Serialize + Sync),
-        timeout: Duration,
-    ) -> Result<T, ClientError> {
-        self.post_query(path, body, timeout).await
     }
 
     /// Sends a POST without retries, because guest agent requests may not be idempotent. Only an unreachable or busy

@@ -84,12 +84,6 @@ impl Client {
         self.dry_run
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `is_dry_run`")]
-    pub fn only_tries(&self) -> bool {
-        self.is_dry_run()
-    }
-
     pub async fn domain_remove(&self, domain: &str, force: bool) -> Result<WriteResponse, ClientError> {
         self.write(Method::DELETE, &["v1", "storage", domain], &DomainRemove { force }).await
     }
@@ -212,7 +206,3 @@ impl Client {
         Ok(response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error)))
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `STORAGE_TIMEOUT`")]
-pub use self::STORAGE_TIMEOUT as STORAGE_ANSWERS_WITHIN;

@@ -49,7 +49,3 @@ pub use error::Error;
 pub use kernel::addresses;
 pub use lldp_listener::LldpListener;
 pub use trial::{Prepared, Progress, Trial, Verdict, prepare, prepare_with_options, status, status_with_options};
-
-#[doc(hidden)]
-#[deprecated(note = "use `CheckTargets`")]
-pub use self::CheckTargets as Surroundings;

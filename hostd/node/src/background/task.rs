@@ -165,16 +165,6 @@ impl Task {
         self.run_scaled(1)
     }
 
-    /// Like [`Task::run`], but returns when the channel closes, as the deprecated entry points promise.
-    pub(crate) async fn run_until_closed<T>(self, mut receiver: watch::Receiver<T>) {
-        let closed = async { while receiver.changed().await.is_ok() {} };
-        tokio::select! {
-            biased;
-            () = self.run() => {}
-            () = closed => {}
-        }
-    }
-
     pub(super) fn run_scaled(self, time_scale: u32) -> BoxFuture<'static, ()> {
         let time_scale = if self.options.is_real_time { 1 } else { time_scale };
         TaskLoop { task: self, time_scale, ticker: None, session: None, failures: None }.run().boxed()

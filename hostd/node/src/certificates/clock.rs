@@ -26,12 +26,6 @@ impl Clocks {
         self.ahead_ms.unsigned_abs()
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `skew_ms`")]
-    pub fn apart_ms(&self) -> u64 {
-        self.skew_ms()
-    }
-
     /// The alarm for excessive skew, with both times and the fix. `now_ms` is this host's wall clock.
     pub fn alarm(&self, now_ms: u64) -> Option<Message> {
         if self.skew_ms() < ALARM_MS {

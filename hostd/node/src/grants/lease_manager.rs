@@ -527,22 +527,6 @@ pub fn lease_fencing_delay(host: &Host) -> Duration {
     DEFAULT_TERMS.lease_wait(host.facts.watchdog_timeout_ms.unwrap_or(0))
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `LeaseManager`")]
-pub use self::LeaseManager as Keeper;
-
 #[cfg(test)]
 #[path = "lease_manager_tests.rs"]
 mod tests;
-
-#[doc(hidden)]
-#[deprecated(note = "use `MonotonicTime`")]
-pub use self::MonotonicTime as Mono;
-
-#[doc(hidden)]
-#[deprecated(note = "use `LivenessChange`")]
-pub use self::LivenessChange as Word;
-
-#[doc(hidden)]
-#[deprecated(note = "use `lease_fencing_delay`")]
-pub use self::lease_fencing_delay as quiet_after;

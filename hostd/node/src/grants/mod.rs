@@ -374,13 +374,3 @@ async fn sleep_until(at: Option<Instant>) {
 #[cfg(test)]
 #[path = "grants_tests.rs"]
 mod tests;
-
-#[doc(hidden)]
-#[deprecated(note = "use `self::HeartbeatHandler`")]
-pub use self::HeartbeatHandler as Door;
-
-#[doc(hidden)]
-#[deprecated(note = "use `lease_manager`")]
-pub mod keeper {
-    pub use super::lease_manager::*;
-}

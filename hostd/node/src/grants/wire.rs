@@ -126,14 +126,6 @@ fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> 
     codec::decode(body)
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `GrantRejection`")]
-pub use self::GrantRejection as Refusal;
-
-#[doc(hidden)]
-#[deprecated(note = "use `GrantResponse`")]
-pub use self::GrantResponse as GrantAnswer;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -143,12 +143,6 @@ pub fn start(
     DutiesHandle { counters, placement_errors, shutdown }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `start`")]
-pub fn spawn(cluster: Arc<dyn Cluster>, grants: Arc<Grants>, retention: Retention) -> DutiesHandle {
-    start(&TaskDriver::default(), cluster, grants, retention)
-}
-
 /// Proposes the commands that need no preflight check, so that a power order never waits for a placement.
 struct Planner {
     proposer: Proposer,

@@ -58,7 +58,3 @@ impl GuestView {
         self.is_alive() && self.incoming.is_none()
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestExit`")]
-pub use self::GuestExit as Ended;

@@ -5,7 +5,7 @@
 //! is trusted ([`statemachine::fencing::devices_for`]).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -156,12 +156,6 @@ impl Checks {
         results
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `check_devices`")]
-    pub async fn ask(&self, member: &Member, host: HostId) -> Vec<FenceDeviceTestResult> {
-        self.check_devices(member, host).await
-    }
-
     fn store(&self, host: HostId, check: Check) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(host, check);
     }
@@ -275,13 +269,6 @@ pub fn task(member: Arc<Member>, checks: Arc<Checks>) -> Task {
     )
     .leader_only(leadership)
     .wait_first()
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `task`")]
-pub async fn keep(member: Weak<Member>, checks: Arc<Checks>) {
-    let Some(member) = member.upgrade() else { return };
-    member.cancel().run_until_cancelled(task(member.clone(), checks).run()).await;
 }
 
 async fn check_next(member: &Member, checks: &Checks) -> PassResult {

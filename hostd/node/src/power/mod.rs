@@ -78,18 +78,6 @@ pub fn task(cluster: Arc<dyn Cluster>, devices: Arc<dyn PowerControl>) -> Task {
     Task::new("power-fencing", NO_PERIOD, executor, |executor| executor.pass().boxed()).on_change(folds)
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `task`")]
-pub async fn execute_orders(cluster: Arc<dyn Cluster>, devices: Arc<dyn PowerControl>) {
-    task(cluster.clone(), devices).run_until_closed(cluster.watch_fold()).await;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `task`")]
-pub async fn obey(cluster: Arc<dyn Cluster>, devices: Arc<dyn PowerControl>) {
-    task(cluster.clone(), devices).run_until_closed(cluster.watch_fold()).await;
-}
-
 struct OrderExecutor {
     cluster: Arc<dyn Cluster>,
     devices: Arc<dyn PowerControl>,
@@ -148,7 +136,3 @@ async fn report_outcome(cluster: &dyn Cluster, host: HostId, order: Seq, outcome
         tokio::time::sleep(REPORT_RETRY_DELAY).await;
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `PowerControl`")]
-pub use self::PowerControl as Switch;

@@ -353,10 +353,6 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
     json.map_err(|error| error.to_string())
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `SecretKeys`")]
-pub use self::SecretKeys as Seal;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -34,12 +34,6 @@ pub fn task(cluster: Arc<dyn Cluster>, boot: BootId) -> Task {
         .backoff(RETRY_DELAY, RETRY_DELAY)
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `task`")]
-pub async fn withdraw_stop(cluster: Arc<dyn Cluster>, boot: BootId) {
-    task(cluster.clone(), boot).run_until_closed(cluster.watch_fold()).await;
-}
-
 async fn withdraw(cluster: &dyn Cluster, boot: BootId) -> PassResult {
     if !cluster.fold().state.stopped_services.contains(&cluster.host()) {
         return Ok(Pass::Done);

@@ -239,14 +239,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `PreflightRequest`")]
-pub use self::PreflightRequest as Question;
-
-#[doc(hidden)]
-#[deprecated(note = "use `UnresponsiveHosts`")]
-pub use self::UnresponsiveHosts as Silent;
-
 #[cfg(test)]
 mod tests {
     use super::*;

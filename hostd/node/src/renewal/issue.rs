@@ -142,11 +142,3 @@ impl PeerHandler for RenewalHandler {
         .boxed()
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `RenewalRequest`")]
-pub use self::RenewalRequest as Ask;
-
-#[doc(hidden)]
-#[deprecated(note = "use `RenewalResponse`")]
-pub use self::RenewalResponse as Answer;

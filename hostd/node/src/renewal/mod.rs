@@ -12,7 +12,7 @@
 
 pub mod issue;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,13 +40,6 @@ pub fn task(member: Arc<Member>, grants: Arc<Grants>) -> Task {
     Task::new("certificate-renewal", CHECK_INTERVAL, (member, grants), |(member, grants)| pass(member, grants).boxed())
         // A new API address must be in the certificate before a host serves it.
         .on_change_of(folds, |fold| fold.state.api_address().map(|api| api.address.ip()))
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `task`")]
-pub async fn keep(member: Weak<Member>, grants: Arc<Grants>) {
-    let Some(member) = member.upgrade() else { return };
-    member.cancel().run_until_cancelled(task(member.clone(), grants).run()).await;
 }
 
 async fn pass(member: &Arc<Member>, grants: &Grants) -> PassResult {

@@ -58,16 +58,6 @@ pub fn task(
         .real_time()
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `task`")]
-pub async fn reconcile(
-    cluster: Arc<dyn Cluster>,
-    grants: watch::Receiver<Option<ConfirmedGrant>>,
-    suspension: Suspension,
-) {
-    task(cluster.clone(), grants, suspension).run_until_closed(cluster.watch_fold()).await;
-}
-
 struct MarkerSync {
     cluster: Arc<dyn Cluster>,
     grants: watch::Receiver<Option<ConfirmedGrant>>,

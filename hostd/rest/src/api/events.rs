@@ -58,11 +58,3 @@ async fn subscribe(
     let describe = describe::is_requested(&headers);
     Ok(sse::answer(subscriptions::event_frames(reader, describe, &query, filter, last_event_id, cancel).await?))
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `hostd::stream`")]
-pub use hostd_service::stream::{rendered::RenderedLog, source::Source, source::SourceError};
-
-#[doc(hidden)]
-#[deprecated(note = "use `RenderedLog`")]
-pub use self::RenderedLog as Rendered;

@@ -101,6 +101,7 @@ use hostd_api::{APPLIED_SEQ_HEADER, Problem, SecretText};
 use statemachine::fold::Answer;
 use tokio_util::sync::CancellationToken;
 
+use self::failure::Failure;
 use crate::config::Config;
 use crate::host::Host;
 
@@ -273,7 +274,3 @@ async fn account(State(api): State<Api>, request: Request, next: Next) -> Respon
     member.metrics.record_http_request(method.as_str(), route, response.status().as_str(), started.elapsed());
     response
 }
-
-#[doc(hidden)]
-#[deprecated(note = "internal to the HTTP layer; use `hostd::operations`")]
-pub use self::{extract::Params, failure::Failure};

@@ -84,10 +84,6 @@ impl AvailableActions<'_> {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `AvailableActions`")]
-pub use self::AvailableActions as Possibilities;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -242,15 +242,3 @@ impl Writer {
         self.caller.actor_in(&member.fold().state, member.own(), self.address)
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `users`")]
-pub mod people {
-    pub use super::users::*;
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `simulation`")]
-pub mod rehearsal {
-    pub use super::simulation::*;
-}

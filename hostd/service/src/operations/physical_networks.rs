@@ -1,6 +1,6 @@
 //! The operations that only physical networks have, MAC pools, and the links of NICs.
 
-use hostd_api::network::{MacPoolBody, MacPoolView, NetworkCheck, NetworkPatch, ProfileBody, ProfileRequest};
+use hostd_api::network::{MacPoolBody, MacPoolView, NetworkPatch, ProfileBody, ProfileRequest};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::write::WriteResponse;
@@ -80,12 +80,6 @@ pub async fn adopt(writer: &Writer, network: String, bridge: String) -> Result<W
         response = writer.propose(None, command.clone()).await?.into();
     }
     Ok(response)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `network_check::check`")]
-pub async fn check(writer: &Writer, name: &str) -> Result<NetworkCheck, Problem> {
-    Ok(super::network_check::check(writer, name).await?.check)
 }
 
 pub async fn set_link(writer: &Writer, vm: &str, nic: String, is_up: bool) -> Result<WriteResponse, Problem> {

@@ -209,7 +209,3 @@ impl FilteredReader {
         sign_out(self.host, self.caller, address).await
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `NewSession`")]
-pub use self::NewSession as Admitted;

@@ -31,11 +31,3 @@ impl RowSubscription {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `LatestRows`")]
-pub use self::LatestRows as Latest;
-
-#[doc(hidden)]
-#[deprecated(note = "use `RowSubscription`")]
-pub use self::RowSubscription as Live;

@@ -85,11 +85,3 @@ impl Sender {
 pub fn stopping() -> Problem {
     Problem::new(Code::ShuttingDown, "this host is shutting down").action("resume on another host")
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `StreamTimeouts`")]
-pub use self::StreamTimeouts as Patience;
-
-#[doc(hidden)]
-#[deprecated(note = "use `FrameSendError`")]
-pub use self::FrameSendError as Unsent;

@@ -82,7 +82,3 @@ impl Reader {
         items.filter(|item| self.filter.passes_state(item)).map(|item| frame::state(&item))
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `PositionedFrame`")]
-pub use self::PositionedFrame as Framed;

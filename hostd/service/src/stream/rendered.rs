@@ -161,7 +161,3 @@ impl BatchCache {
         }
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `RenderedLog`")]
-pub use self::RenderedLog as Rendered;

@@ -124,7 +124,3 @@ pub fn trimmed(site: SiteId, oldest: Seq) -> Problem {
         )
         .at(before)
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `StreamStart`")]
-pub use self::StreamStart as Begin;

@@ -275,7 +275,3 @@ fn failure(directory: &str, why: &str) -> Problem {
     // The errors of the TLS library arrive as text.
     if why.contains("certificate") { problem.about("CA certificate") } else { problem.with_reason_code() }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `test_configuration`")]
-pub use self::test_configuration as try_out;

@@ -78,12 +78,6 @@ impl Webhooks {
         Task::with_reset("webhooks", POLL_INTERVAL, dispatcher, |it| it.pass().boxed(), Dispatcher::stop_all)
             .leader_only(leadership)
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "`Host::start` starts this task")]
-    pub async fn serve(self: Arc<Self>, member: Arc<Member>, events: Arc<RenderedLog<LogSource>>) {
-        self.task(member, events).run().await;
-    }
 }
 
 struct Dispatcher {
@@ -250,10 +244,6 @@ impl Delivery {
         receiver.take(client, &notification).await
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `DeliveryFailure`")]
-pub use self::DeliveryFailure as Stuck;
 
 #[cfg(test)]
 mod tests {

@@ -44,12 +44,6 @@ impl Checker {
         Ok(())
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `check_converged`")]
-    pub fn at_rest(&mut self, hosts: &BTreeMap<HostId, Host>) -> Result<(), String> {
-        self.check_converged(hosts)
-    }
-
     /// E1: whatever a host was away for, purged or not, its stream from the oldest event to the head is the log, byte for byte.
     fn serves_all(&mut self, host: HostId, node: &SimNode) {
         let trimmed_upto = self.fold.state.site.as_ref().map_or(Seq(0), |site| site.trimmed_upto);

@@ -154,12 +154,6 @@ impl Checker {
         self.violate("L1", format!("timed out: {what}"));
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `report_timeout`")]
-    pub fn never_came(&mut self, what: &str) {
-        self.report_timeout(what)
-    }
-
     /// A host that was removed before it ever ran stays away.
     pub fn admits(&self, host: HostId) -> bool {
         !self.fold.state.removed_hosts.contains(&host)

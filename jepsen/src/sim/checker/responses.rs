@@ -35,12 +35,6 @@ impl Checker {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `check_response`")]
-    pub fn answered(&mut self, key: &str, sent_seq: Seq, seq: Seq) {
-        self.check_response(key, sent_seq, seq)
-    }
-
     /// A rejection must be valid for some committed state since the request was sent.
     pub fn check_rejection(&mut self, request: &Request, sent_seq: Seq, why: &Rejection) {
         let reaches_back = self.recent.front().is_some_and(|oldest| oldest.head.seq <= sent_seq);
@@ -58,12 +52,6 @@ impl Checker {
                 format!("{key} was rejected for a reason that never held since it was sent at {sent_seq}: {why}");
             self.violate("D1", what);
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `check_rejection`")]
-    pub fn refused(&mut self, request: &Request, sent_seq: Seq, why: &Rejection) {
-        self.check_rejection(request, sent_seq, why)
     }
 
     /// A linearizable read that began after these acknowledgements must see them.

@@ -89,10 +89,6 @@ pub fn validate_images(disk: &DiskConfig, format_is_explicit: bool) -> Result<()
     Ok(())
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `validate_images`")]
-pub use self::validate_images as look;
-
 /// The beginning of a file, and its length.
 fn start(path: &Path) -> io::Result<(Vec<u8>, u64)> {
     let mut file = File::open(path)?;

@@ -117,12 +117,6 @@ impl<D: DriveType> Hba<D> {
         needs_interrupt && self.interrupts_enabled
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `take_interrupt`")]
-    pub fn take_news(&mut self) -> bool {
-        self.take_interrupt()
-    }
-
     /// Whether an interrupt is pending that the driver has not acknowledged.
     pub fn is_interrupting(&self) -> bool {
         self.interrupts_enabled && self.ports.iter().flatten().any(Port::is_interrupting)

@@ -381,10 +381,4 @@ impl<D: DriveType> Port<D> {
     pub fn take_interrupt(&mut self) -> bool {
         self.is_dma_enabled && std::mem::take(&mut self.needs_interrupt) && self.is_interrupting()
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `take_interrupt`")]
-    pub fn take_news(&mut self) -> bool {
-        self.take_interrupt()
-    }
 }

@@ -42,10 +42,6 @@ pub enum FisKind {
     Unknown,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `FisKind`")]
-pub use self::FisKind as Wish;
-
 /// A host-to-device register FIS (SATA 3.2, 10.5.5).
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CommandFis(pub [u8; FIS_BYTES]);
@@ -130,12 +126,6 @@ impl Request {
 
     pub fn kind(&self) -> FisKind {
         self.fis.kind()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `kind`")]
-    pub fn wish(&self) -> FisKind {
-        self.kind()
     }
 }
 

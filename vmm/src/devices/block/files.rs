@@ -30,10 +30,6 @@ use crate::sync::locked;
 /// Called when a disk requests its files. Must not block.
 pub type FileRequestCallback = Arc<dyn Fn(&str) + Send + Sync>;
 
-#[doc(hidden)]
-#[deprecated(note = "use `FileRequestCallback`")]
-pub use self::FileRequestCallback as OnWant;
-
 /// Why passed files were rejected. Their descriptors are closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilesRejection {
@@ -44,10 +40,6 @@ pub enum FilesRejection {
     #[error("disk {disk} is writable, but its file was opened read-only")]
     ReadOnly { disk: String },
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `FilesRejection`")]
-pub use self::FilesRejection as FilesRefusal;
 
 /// The files of one disk, for as long as it is attached to the guest.
 pub enum DiskFiles {
@@ -65,10 +57,6 @@ pub struct PassedFiles {
     /// Outlives the open files, so that no write after a reset or a lease pause is missed.
     dirty: Arc<DirtyLog>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `PassedFiles`")]
-pub use self::PassedFiles as HandedFiles;
 
 #[derive(Default)]
 struct PassedFilesState {
@@ -127,12 +115,6 @@ impl DiskFiles {
         self.held().is_none_or(|held| !held.files.is_empty())
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `are_available`")]
-    pub fn are_here(&self) -> bool {
-        self.are_available()
-    }
-
     /// Requests the files if they are closed, and accepts them from now on.
     pub fn want(&self) {
         let Self::Handed(handed) = self else {
@@ -167,12 +149,6 @@ impl DiskFiles {
             held.files.clear();
             held.wanted = false;
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `release`")]
-    pub fn let_go(&self) {
-        self.release()
     }
 
     /// Closes the files and stops requesting them until [`replace`](Self::replace) is called.

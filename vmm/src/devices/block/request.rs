@@ -102,20 +102,12 @@ pub struct DriverResponse {
     pub written: u32,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `DriverResponse`")]
-pub use self::DriverResponse as Answer;
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ParsedRequest {
     Disk(Request),
     /// The request completes without disk I/O.
     Now(DriverResponse),
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `ParsedRequest`")]
-pub use self::ParsedRequest as Parsed;
 
 /// Parses one virtio-blk chain.
 pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<ParsedRequest, ChainError> {

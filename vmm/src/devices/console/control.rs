@@ -75,10 +75,6 @@ pub enum ControlEffect {
     Ignored,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `ControlEffect`")]
-pub use self::ControlEffect as Heard;
-
 /// The ports as the driver knows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Control {
@@ -167,12 +163,6 @@ impl Control {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `handle_message`")]
-    pub fn hear(&mut self, message: &[u8]) -> ControlEffect {
-        self.handle_message(message)
-    }
-
     /// Returns the next message to send to the driver.
     pub fn next_message(&self) -> Option<Message> {
         self.ports.iter().enumerate().find_map(|(index, port)| port.next_message(index))
@@ -186,12 +176,6 @@ impl Control {
             Message::PortOpen { port, open: true } => self.ports[port].reported_host = self.ports[port].host,
             Message::PortOpen { port, open: false } => self.ports[port].reported_host = None,
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `mark_sent`")]
-    pub fn told(&mut self, message: Message) {
-        self.mark_sent(message);
     }
 
     pub fn save(&self) -> [PortControl; PORTS] {

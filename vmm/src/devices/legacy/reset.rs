@@ -86,14 +86,6 @@ impl PioDevice for KeyboardController {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `ps2::DATA_PORT`")]
-pub const KEYBOARD_DATA_PORT: u16 = crate::devices::ps2::DATA_PORT;
-
-#[doc(hidden)]
-#[deprecated(note = "use `ps2::COMMAND_PORT`")]
-pub const KEYBOARD_COMMAND_PORT: u16 = crate::devices::ps2::COMMAND_PORT;
-
 #[cfg(test)]
 mod tests {
     use super::super::testing::RecordedRequests;

@@ -41,10 +41,6 @@ struct Registers {
 #[error("invalid saved serial port state: {0}")]
 pub struct InvalidSerialState(String);
 
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidSerialState`")]
-pub use self::InvalidSerialState as NoSerial;
-
 /// The UART. Input waits in the console's queue and enters the FIFO as the guest reads from it.
 pub struct SerialPort {
     line: Arc<dyn IrqLine>,

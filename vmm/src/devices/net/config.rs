@@ -110,10 +110,6 @@ pub struct NegotiatedParameters {
     pub frame_limit: usize,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `NegotiatedParameters`")]
-pub use self::NegotiatedParameters as Agreed;
-
 impl NegotiatedParameters {
     pub fn new(features: u64, mtu: u16) -> Self {
         let has_mtu = features & 1 << VIRTIO_NET_F_MTU != 0;

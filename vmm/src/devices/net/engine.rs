@@ -35,10 +35,6 @@ pub struct WaitConditions {
     pub tap_error: Option<io::Error>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `WaitConditions`")]
-pub use self::WaitConditions as Waits;
-
 impl WaitConditions {
     pub(super) fn record_sent(&mut self, sent: TransmitResult) {
         match sent {

@@ -37,7 +37,3 @@ mod reply {
 pub struct InvalidPs2State {
     found: usize,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidPs2State`")]
-pub use self::InvalidPs2State as Overfull;

@@ -31,10 +31,6 @@ pub enum CommandResponse {
     Sense(Sense),
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `CommandResponse`")]
-pub use self::CommandResponse as Answer;
-
 /// At least one block of a medium.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Blocks {

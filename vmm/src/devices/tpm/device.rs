@@ -138,12 +138,6 @@ impl Tpm {
         drop(self.wait_idle(RESPONSE_TIMEOUT));
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `prepare_save`")]
-    pub fn look_ahead(&self) {
-        self.prepare_save()
-    }
-
     /// Waits until no command is in progress.
     fn wait_idle(&self, timeout: Duration) -> Result<MutexGuard<'_, ChipState>, TpmError> {
         let until = Instant::now() + timeout;

@@ -23,9 +23,6 @@ use crate::sandbox::{UserId, restrict_helper};
 /// An emulated CPU takes half a minute to generate an RSA key.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
-#[doc(hidden)]
-#[deprecated(note = "use `RESPONSE_TIMEOUT`")]
-pub const PATIENCE: Duration = RESPONSE_TIMEOUT;
 /// swtpm's private /tmp.
 const DIRECTORY: &CStr = c"/tmp";
 
@@ -114,12 +111,6 @@ impl Emulator {
         self.set_state(Kind::Permanent, permanent)?;
         self.set_state(Kind::Volatile, volatile)?;
         self.init(DELETE_VOLATILE)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `resume`")]
-    pub fn go_on(&mut self, permanent: &[u8], volatile: &[u8]) -> Result<(), EmulatorError> {
-        self.resume(permanent, volatile)
     }
 
     fn init(&mut self, flags: u32) -> Result<(), EmulatorError> {

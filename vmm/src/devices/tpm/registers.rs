@@ -60,10 +60,6 @@ pub enum TpmErrorCode {
     CommandSize = 0x142,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `TpmErrorCode`")]
-pub use self::TpmErrorCode as Refusal;
-
 impl TpmErrorCode {
     pub fn answer(self) -> Vec<u8> {
         let header = [(HEADER_BYTES as u32).to_be_bytes(), (self as u32).to_be_bytes()].concat();
@@ -159,11 +155,5 @@ impl Registers {
     /// Whether these are valid saved registers.
     pub fn are_valid(&self) -> bool {
         self.buffer.len() == BUFFER_BYTES
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `are_valid`")]
-    pub fn are_whole(&self) -> bool {
-        self.are_valid()
     }
 }

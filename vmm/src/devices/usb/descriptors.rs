@@ -9,9 +9,6 @@ use super::control::Stall;
 /// The maximum coordinate.
 pub const MAX_COORDINATE: u16 = 0x7fff;
 
-#[doc(hidden)]
-#[deprecated(note = "use `MAX_COORDINATE`")]
-pub use self::MAX_COORDINATE as FARTHEST;
 /// A report: buttons, x, y, wheel.
 pub const REPORT_BYTES: usize = 6;
 

@@ -14,7 +14,3 @@ pub mod tablet;
 
 pub use control::{Setup, Stall};
 pub use tablet::{InvalidTabletState, Tablet};
-
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidTabletState`")]
-pub use self::InvalidTabletState as Overfull;

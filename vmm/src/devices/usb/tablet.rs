@@ -18,10 +18,6 @@ pub struct InvalidTabletState {
     found: usize,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidTabletState`")]
-pub use self::InvalidTabletState as Overfull;
-
 /// One input report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -40,10 +40,6 @@ pub use device::{FramebufferSlot, ModePorts, Vga, VgaPorts};
 pub use display::{Display, Linear, Mode, PixelFormat, Source};
 pub use window::LegacyWindow;
 
-#[doc(hidden)]
-#[deprecated(note = "use `LegacyWindow`")]
-pub use self::LegacyWindow as OldMemory;
-
 /// The framebuffer's size, and BAR 0's.
 pub const FRAMEBUFFER_BYTES: usize = 16 << 20;
 /// The size of BAR 2.
@@ -54,10 +50,6 @@ pub const MODE_PORTS: (u16, u16) = (0x1ce, 4);
 pub const VGA_PORTS: (u16, u16) = (0x3c0, 0x20);
 /// The address and size of [`LegacyWindow`].
 pub const LEGACY_WINDOW: (u64, u64) = (0xa_0000, 0x2_0000);
-
-#[doc(hidden)]
-#[deprecated(note = "use `LEGACY_WINDOW`")]
-pub use self::LEGACY_WINDOW as OLD_MEMORY;
 
 /// Why the display adapter cannot be created.
 #[derive(Debug, thiserror::Error)]

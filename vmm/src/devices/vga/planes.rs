@@ -22,10 +22,6 @@ pub struct PlaneAddress {
     planes: u32,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `PlaneAddress`")]
-pub use self::PlaneAddress as Place;
-
 /// Sets all bits of the bytes whose planes are in `planes`.
 pub fn spread(planes: u8) -> u32 {
     (0..4).filter(|plane| planes >> plane & 1 != 0).fold(0, |word, plane| word | 0xff << (8 * plane))

@@ -175,10 +175,6 @@ pub struct InvalidPalette {
     found: usize,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidPalette`")]
-pub use self::InvalidPalette as NoPalette;
-
 impl VgaRegisters {
     /// Validates an untrusted saved state.
     pub fn checked(mut self) -> Result<Self, InvalidPalette> {

@@ -19,19 +19,9 @@ const BANK_BYTES: u64 = 64 << 10;
 /// The device for [`LEGACY_WINDOW`](super::LEGACY_WINDOW).
 pub struct LegacyWindow(Arc<Shared>);
 
-#[doc(hidden)]
-#[deprecated(note = "use `LegacyWindow`")]
-pub use self::LegacyWindow as OldMemory;
-
 impl Vga {
     pub fn legacy_window(&self) -> LegacyWindow {
         LegacyWindow(self.display().shared)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `legacy_window`")]
-    pub fn old_memory(&self) -> LegacyWindow {
-        self.legacy_window()
     }
 }
 

@@ -98,10 +98,6 @@ enum SavedCounting {
 #[error("invalid saved watchdog state: {0}")]
 pub struct InvalidTimerState(&'static str);
 
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidTimerState`")]
-pub use self::InvalidTimerState as Impossible;
-
 impl Timer {
     /// The power-on state. `timed_out` is the flag from the previous machine's watchdog.
     pub fn new(timed_out: bool) -> Self {

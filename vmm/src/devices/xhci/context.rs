@@ -51,12 +51,6 @@ impl Endpoint {
     pub fn is_active(&self) -> bool {
         self.state == EndpointState::Running && self.is_rung
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `is_active`")]
-    pub fn is_at_work(&self) -> bool {
-        self.is_active()
-    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -181,12 +181,6 @@ impl Interrupter {
         Ok(())
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `post_event`")]
-    pub fn tell(&mut self, event: Trb, memory: &GuestMemory) -> Result<(), Fault> {
-        self.post_event(event, memory)
-    }
-
     /// Called after a restore. An interrupt in transit was lost, so it is raised again.
     pub fn go_on(&mut self) {
         self.is_busy = false;

@@ -12,10 +12,6 @@ pub(super) const MAX_TRBS: u32 = 4096;
 /// The remaining work budget of one access.
 pub struct WorkBudget(u32);
 
-#[doc(hidden)]
-#[deprecated(note = "use `WorkBudget`")]
-pub use self::WorkBudget as Steps;
-
 impl Default for WorkBudget {
     fn default() -> Self {
         Self(MAX_TRBS)

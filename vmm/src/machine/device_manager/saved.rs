@@ -32,12 +32,6 @@ impl DeviceManager {
         })
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `request_pending_removals`")]
-    pub fn ask_for_leaving(&self, bus: &PciBus) -> Result<(), PciError> {
-        self.request_pending_removals(bus)
-    }
-
     /// The devices in the guest's slots, for the saved state's header. Excludes those that the guest has released and
     /// that are still closing. Call under [`hold`](Self::hold) while the guest is paused.
     pub fn shapes(&self, bus: &PciBus) -> BTreeMap<u8, DeviceShape> {

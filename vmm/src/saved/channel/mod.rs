@@ -25,10 +25,6 @@ pub use self::sender::{SendTotals, Senders};
 use self::tls::Identity;
 use super::memory::MemoryCopyError;
 
-#[doc(hidden)]
-#[deprecated(note = "use `SendTotals`")]
-pub use self::SendTotals as Sent;
-
 /// One end of a channel, before the TLS handshake.
 #[derive(Debug)]
 pub struct Channel {

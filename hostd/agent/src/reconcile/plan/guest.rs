@@ -266,12 +266,6 @@ impl Guest {
         self.handing.insert(disk.to_owned());
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `begin_file_handover`")]
-    pub fn begin_handing(&mut self, disk: &str, now: Boottime) {
-        self.begin_file_handover(disk, now)
-    }
-
     /// Records that the incoming guest now runs under this permit, so its disks are open and no handover is in flight.
     /// The last results may still carry the migration id and would be dropped.
     pub fn runs_as(&mut self, epoch: Epoch) {

@@ -412,35 +412,3 @@ fn stop_immediately(view: &PlanInput<'_>, stopping: Option<StopProgress>) -> Opt
 
 #[cfg(test)]
 mod tests;
-
-#[doc(hidden)]
-#[deprecated(note = "use `StopProgress`")]
-pub use self::StopProgress as Stopping;
-
-#[doc(hidden)]
-#[deprecated(note = "use `OutgoingTransfer`")]
-pub use self::OutgoingTransfer as Outgoing;
-
-#[doc(hidden)]
-#[deprecated(note = "use `RestoreTransfer`")]
-pub use self::RestoreTransfer as Feeding;
-
-#[doc(hidden)]
-#[deprecated(note = "use `VmmCommand`")]
-pub use self::VmmCommand as Order;
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestReport`")]
-pub use self::GuestReport as News;
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestReportKind`")]
-pub use self::GuestReportKind as NewsKind;
-
-#[doc(hidden)]
-#[deprecated(note = "use `PlanInput`")]
-pub use self::PlanInput as View;
-
-#[doc(hidden)]
-#[deprecated(note = "use `GuestExit`")]
-pub use self::GuestExit as Ended;

@@ -44,10 +44,6 @@ use crate::lease::quiesce::DiskGate;
 use crate::memory::GuestMemory;
 use crate::virtio::{DeviceQueue, QueueError};
 
-#[doc(hidden)]
-#[deprecated(note = "use `QueueSnapshot`")]
-pub use self::QueueSnapshot as Standing;
-
 /// The limit on the total size of the bounce buffers for unaligned requests.
 const BOUNCE_BYTES: u64 = MAX_REQUEST_BYTES;
 
@@ -127,10 +123,6 @@ pub enum ServeOutcome {
     /// Requests must wait this long, for the rate limit or for the retry of a reservation conflict.
     Throttled(Duration),
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `ServeOutcome`")]
-pub use self::ServeOutcome as Served;
 
 impl Engine {
     pub fn new(config: &BlockConfig, disk: Geometry, gate: Arc<DiskGate>, metrics: Arc<BlockMetrics>) -> Self {

@@ -26,7 +26,7 @@ pub struct Layer {
 impl Layer {
     pub fn new(path: PathBuf, format: DiskFormat, file: std::fs::File, align: Option<usize>) -> Self {
         let identity = file.metadata().ok().map(|m| (m.dev(), m.ino()));
-        let file = ImageFile::new(file, path.clone(), align);
+        let file = ImageFile::new(file, align);
         Self { path, format, file, identity }
     }
 

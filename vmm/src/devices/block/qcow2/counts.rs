@@ -19,14 +19,7 @@ pub trait WriteAt: ReadAt {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 }
 
-impl<'a> Counts<'a> {
-    #[doc(hidden)]
-    #[deprecated(note = "`Image` orders its own writes")]
-    #[allow(deprecated)]
-    pub fn of(order: &'a super::order::Order) -> Self {
-        Self { cluster_bits: order.cluster_bits, refcount_order: order.refcount_order, blocks: &order.blocks }
-    }
-
+impl Counts<'_> {
     fn counts_in_block(&self) -> u64 {
         (8 << self.cluster_bits) >> self.refcount_order
     }

@@ -14,7 +14,6 @@ pub mod counts;
 pub(super) mod driver;
 pub mod exercise;
 pub mod image;
-pub mod order;
 pub mod repair;
 pub mod storage;
 pub mod tables;

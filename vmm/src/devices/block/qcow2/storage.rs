@@ -1,14 +1,11 @@
 //! An open file of a chain: the blocking I/O that validates and repairs it, and the tracking of writes to it.
 
-use std::fmt;
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
 use std::os::fd::{AsRawFd, RawFd};
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use super::super::backend::DISCARD_MODE;
 use super::super::dirty::DirtyLog;
 use super::super::disk::AlignedBuffer;
 use super::counts::WriteAt;
@@ -18,13 +15,10 @@ use super::tables::ReadAt;
 #[derive(Debug)]
 pub struct ImageFile {
     pub(super) file: File,
-    path: PathBuf,
     /// The O_DIRECT alignment, or 1 without O_DIRECT.
     align: usize,
     fenced: AtomicBool,
     failures: AtomicU64,
-    #[allow(deprecated)]
-    order: OnceLock<super::order::Order>,
     /// The highest end offset of any write, updated before the write is attempted.
     written: OnceLock<Arc<AtomicU64>>,
     dirty: OnceLock<Arc<DirtyLog>>,
@@ -33,14 +27,12 @@ pub struct ImageFile {
 }
 
 impl ImageFile {
-    pub fn new(file: File, path: PathBuf, align: Option<usize>) -> Arc<Self> {
+    pub fn new(file: File, align: Option<usize>) -> Arc<Self> {
         Arc::new(Self {
             file,
-            path,
             align: align.unwrap_or(1),
             fenced: AtomicBool::new(false),
             failures: AtomicU64::new(0),
-            order: OnceLock::new(),
             written: OnceLock::new(),
             dirty: OnceLock::new(),
             #[cfg(test)]
@@ -105,50 +97,6 @@ impl ImageFile {
         // SAFETY: `self` owns the descriptor.
         self.checked(unsafe { libc::fdatasync(self.file.as_raw_fd()) } as i64)?;
         Ok(())
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `sync`")]
-    pub fn settle(&self) -> io::Result<()> {
-        self.sync()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "`Image` orders its own writes")]
-    #[allow(deprecated)]
-    pub fn keep_order(&self, order: super::order::Order) {
-        let _ = self.order.set(order);
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "`Image` orders its own writes")]
-    #[allow(deprecated)]
-    pub fn with_order<T>(&self, query: impl FnOnce(&super::order::Order) -> T) -> Option<T> {
-        self.order.get().map(query)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "`Image` orders its own writes")]
-    #[allow(deprecated)]
-    pub fn ask<T>(&self, query: impl FnOnce(&super::order::Order) -> T) -> Option<T> {
-        self.with_order(query)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `Image::discard`")]
-    pub fn punch(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.may_write()?;
-        // SAFETY: `self` owns the descriptor.
-        let result =
-            unsafe { libc::fallocate(self.descriptor(), DISCARD_MODE, file_offset(offset)?, file_offset(len)?) };
-        let punched = self.checked(result.into());
-        self.mark_dirty(offset, len);
-        match punched {
-            Err(error) if matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::PermissionDenied) => {
-                Ok(())
-            }
-            other => other.map(drop),
-        }
     }
 
     fn checked(&self, result: i64) -> io::Result<usize> {
@@ -251,29 +199,5 @@ impl WriteAt for ImageFile {
         });
         self.mark_dirty(start, whole as u64);
         if done? < whole as u64 { Err(self.failed(io::ErrorKind::WriteZero.into())) } else { Ok(()) }
-    }
-}
-
-#[deprecated(note = "use `ImageFile`")]
-#[derive(Debug)]
-pub struct ImageStorage {
-    file: Arc<ImageFile>,
-}
-
-#[allow(deprecated)]
-impl ImageStorage {
-    pub fn new(file: Arc<ImageFile>) -> Self {
-        Self { file }
-    }
-
-    pub fn file(&self) -> &ImageFile {
-        &self.file
-    }
-}
-
-#[allow(deprecated)]
-impl fmt::Display for ImageStorage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.file.path.display().fmt(f)
     }
 }

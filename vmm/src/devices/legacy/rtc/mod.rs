@@ -93,10 +93,6 @@ fn is_zero(value: &u8) -> bool {
 #[error("invalid saved CMOS clock state: {0}")]
 pub struct InvalidRtcState(&'static str);
 
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidRtcState`")]
-pub use self::InvalidRtcState as NoClock;
-
 /// The source of the host's time, in nanoseconds since 1970.
 type HostTime = Box<dyn Fn() -> i64 + Send>;
 
@@ -161,12 +157,6 @@ impl RealTimeClock {
     pub fn set_ram_end(&mut self, end: u64) {
         let above_16_mib = end.saturating_sub(16 << 20) >> 16;
         self.state.memory[RAM_ABOVE_16_MIB..][..2].copy_from_slice(&(above_16_mib as u16).to_le_bytes());
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `set_ram_end`")]
-    pub fn tell_ram_end(&mut self, end: u64) {
-        self.set_ram_end(end);
     }
 
     pub fn save(&self) -> SavedRealTimeClock {

@@ -17,12 +17,6 @@
 pub mod capabilities;
 pub mod disc;
 
-#[doc(hidden)]
-#[deprecated(note = "use `capabilities`")]
-pub mod abilities {
-    pub use super::capabilities::*;
-}
-
 #[cfg(test)]
 mod tests;
 
@@ -139,12 +133,6 @@ impl Cdrom {
 
     pub fn request_eject(&mut self) {
         self.state.event = Event::EjectRequested;
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `request_eject`")]
-    pub fn ask_for_medium(&mut self) {
-        self.request_eject();
     }
 
     pub fn remove_medium(&mut self) {

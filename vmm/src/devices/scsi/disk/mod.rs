@@ -8,10 +8,6 @@
 
 pub mod capabilities;
 
-#[doc(hidden)]
-#[deprecated(note = "use `capabilities`")]
-pub mod abilities {}
-
 #[cfg(test)]
 mod tests;
 
@@ -40,10 +36,6 @@ pub struct BlockLimits {
     pub unmap: u32,
     pub zero: u32,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `BlockLimits`")]
-pub use self::BlockLimits as Most;
 
 /// The action that a command requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
