@@ -38,5 +38,3 @@ pub mod store;
 pub mod tasks;
 pub mod transport;
 pub mod types;
-
-pub use common::causes;

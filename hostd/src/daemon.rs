@@ -274,7 +274,7 @@ impl Daemon {
         drop(host);
         // With the log that is set aside, the keys would reveal the secrets of the site.
         if let Err(error) = SealingKeys::delete(&self.config.identity_dir()) {
-            tracing::warn!("{}", consensus::causes::in_full(&error));
+            tracing::warn!("{}", common::causes::in_full(&error));
         }
         self.set_aside(&name).map_err(|error| {
             let problem = Problem::new(

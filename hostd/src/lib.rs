@@ -6,7 +6,7 @@
 //! api -> member.propose -> (log) -> fold -> agent -> vmm -> report -> (log) -> stream -> api
 //! ```
 //!
-//! Each crate uses only those before it in this list, and this crate re-exports their modules:
+//! Each crate uses only those before it in this list:
 //!
 //! - [`hostd_node`]: configuration, membership, leases, fencing and the leader's tasks.
 //! - [`hostd_agent`]: guests, with their storage, NICs and migrations.
@@ -41,10 +41,11 @@ mod tests;
 #[path = "../node/src/test_site.rs"]
 pub mod test_site;
 
-pub use hostd_agent::{bootable, drain, guest_agent, migration, network, reconcile, samples, storage};
-pub use hostd_node::{
-    auth, background, certificates, cluster, config, facts, grants, journal, leader_tasks, lease, member, metrics,
-    past, peer, power, preflight, renewal, text, upgrade, watchdog,
-};
-pub use hostd_rest::{api, serve};
-pub use hostd_service::{alarms, host, operations, rows, scrape, sign_in, stream, trust, users, webhooks};
+use hostd_agent::reconcile;
+#[cfg(test)]
+use hostd_agent::samples;
+use hostd_node::{auth, config, facts, member, metrics, power};
+#[cfg(test)]
+use hostd_node::{cluster, grants, peer, preflight, renewal};
+use hostd_rest::{api, serve};
+use hostd_service::{alarms, host, operations};

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use hostd::config::{Config, DEFAULT_PATH};
-use hostd::journal;
+use hostd_node::config::{Config, DEFAULT_PATH};
+use hostd_node::journal;
 
 /// A commit makes a few hundred allocations across HTTP, TLS, QUIC and the log. With glibc's allocator they took a
 /// third of the CPU time.

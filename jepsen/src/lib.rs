@@ -6,7 +6,7 @@
 //!   caught.
 //! - [`failover`]: the product's prediction for each VM, compared with a simulated host failure.
 //! - [`scale`]: the leader's messages and CPU time in a simulated site of up to 500 hosts.
-//! - [`bench`]: benchmarks of real processes on real disks, compared with etcd.
+//! - [`jepsen_bench`]: benchmarks of real processes on real disks, compared with etcd.
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
@@ -16,5 +16,3 @@ pub mod model;
 pub mod mutants;
 pub mod scale;
 pub mod sim;
-
-pub use jepsen_bench as bench;

@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use jepsen::bench::{self, BenchArgs};
 use jepsen::campaign::{self, SimArgs};
 use jepsen::failover::{self, FailoverArgs};
 use jepsen::model::{self, ModelArgs};
 use jepsen::mutants::{self, MutantsArgs};
 use jepsen::scale::{self, ScaleArgs};
+use jepsen_bench::BenchArgs;
 
 /// Simulation, model checking and benchmarks of Quorate's core.
 #[derive(Parser)]
@@ -46,7 +46,7 @@ fn main() -> ExitCode {
         Command::Mutants(args) => mutants::run(&args),
         Command::Model(args) => model::run(&args),
         Command::Scale(args) => scale::run(&args).map(|()| true),
-        Command::Bench(args) => bench::run(&args),
+        Command::Bench(args) => jepsen_bench::run(&args),
     };
     match passed {
         Ok(true) => ExitCode::SUCCESS,

@@ -11,7 +11,7 @@ use statemachine::codec::{self, CodecError, HEADER_LEN, RecordKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::{Channel, RequestRejection, TransportError};
-use crate::causes::in_full;
+use common::causes::in_full;
 
 /// The largest message body: the largest record minus the request header.
 pub const MAX_BODY: usize = codec::MAX_PAYLOAD - REQUEST_HEAD;

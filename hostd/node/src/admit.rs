@@ -23,7 +23,7 @@ use statemachine::{Fold, HostId};
 use crate::member::Member;
 use crate::peer::kind;
 use crate::work_limit::WorkLimit;
-use consensus::causes::in_full;
+use common::causes::in_full;
 
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Anonymous clients start joins, and each forwarded one takes a stream of the connection that carries heartbeats.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::causes::in_full;
+use common::causes::in_full;
 use consensus::node::{Node, PeerHandler};
 use consensus::pki::encryption::SealingKeys;
 use consensus::pki::identity::{CA_FILE, CA_KEY_FILE, write_private};

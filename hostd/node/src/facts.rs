@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use consensus::causes::in_full;
+use common::causes::in_full;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use statemachine::BootId;

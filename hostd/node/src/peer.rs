@@ -13,7 +13,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
-use consensus::causes::in_full;
+use common::causes::in_full;
 use consensus::node::PeerHandler;
 use consensus::pki::{Identity, server_name};
 use consensus::transport::{PeerKind, RequestRejection};

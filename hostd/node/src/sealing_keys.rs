@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::causes::in_full;
+use common::causes::in_full;
 use consensus::node::PeerHandler;
 use consensus::pki::encryption::SealingKeys;
 use consensus::transport::{PeerKind, RequestRejection};

@@ -16,7 +16,7 @@ use super::pin::{self, ValidityCheck};
 use super::{BootstrapError, known_peers};
 use crate::config::Config;
 use crate::facts;
-use consensus::causes::in_full;
+use common::causes::in_full;
 
 /// Total timeout for all addresses and retries.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);

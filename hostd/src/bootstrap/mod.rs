@@ -28,7 +28,7 @@ use thiserror::Error;
 use crate::facts::FactsError;
 use crate::host::HostError;
 use crate::serve::ServeError;
-use consensus::causes::in_full;
+use common::causes::in_full;
 
 #[derive(Debug, Error)]
 pub enum BootstrapError {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::causes::in_full;
+use common::causes::in_full;
 use consensus::node::{NodeConfig, NodeOn, PeerHandler, Timers};
 use consensus::platform::{Blocking, Exit, Platform};
 use consensus::store::StoreConfig;
@@ -320,7 +320,7 @@ impl PeerHandler for AcceptAll {
     }
 }
 
-/// What `hostd::host` starts, over simulated processes.
+/// What `hostd_service::host` starts, over simulated processes.
 async fn start_hostd(node: SimNode, processes: SimulatedProcesses, devices: FenceDevices) -> Result<Hostd, String> {
     let cluster: Arc<dyn Cluster> = Arc::new(node.clone());
     let grants = Grants::spawn(grants::lease_manager::Timers::default(), cluster.clone());

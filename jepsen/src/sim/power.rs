@@ -158,7 +158,7 @@ impl PowerControl for Outlets {
     }
 }
 
-/// Stands in for `hostd::power::checks`: the leader records the status of each device, and which devices stop
+/// Stands in for `hostd_node::power::checks`: the leader records the status of each device, and which devices stop
 /// responding. A device in [`FenceDeviceBehavior::Lies`] passes and fails only later, which leaves the lease as the
 /// last defence.
 pub async fn verify_devices(cluster: Arc<dyn Cluster>, bmcs: FenceDevices) {

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
-use consensus::causes::in_full;
+use common::causes::in_full;
 use consensus::pki::server_name;
 use hostd_api::Problem;
 use hyper::upgrade::Upgraded;

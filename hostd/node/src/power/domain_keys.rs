@@ -1,7 +1,7 @@
 //! The keys that unlock the encrypted volumes of storage domains (ADR 92).
 
 use bytes::Bytes;
-use consensus::causes::in_full;
+use common::causes::in_full;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use ring::digest;

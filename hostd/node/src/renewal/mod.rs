@@ -29,7 +29,7 @@ pub use crate::certificates::clock;
 use crate::grants::Grants;
 use crate::member::Member;
 use crate::peer::kind;
-use consensus::causes::in_full;
+use common::causes::in_full;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

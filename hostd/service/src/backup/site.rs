@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backup_protocol::Operation;
+use common::causes::in_full;
 use consensus::backup::{Catalog, Export};
-use consensus::causes::in_full;
 use futures::FutureExt;
 use statemachine::backup::SiteBackup;
 use statemachine::command::SiteBackupCommand;

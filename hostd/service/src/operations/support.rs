@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus::causes::in_full;
+use common::causes::in_full;
 use hostd_api::guest::EmptyResponse;
 use hostd_api::problem::Code;
 use hostd_api::support::{LogLevel, SupportView};

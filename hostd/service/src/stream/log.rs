@@ -1,6 +1,6 @@
 //! The event store of this host, as the stream reads it.
 
-use consensus::causes::in_full;
+use common::causes::in_full;
 use consensus::store::event_store::{EventStore, EventStoreError};
 use statemachine::{Batch, Seq};
 use tokio::sync::watch;

@@ -5,7 +5,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use consensus::causes::in_full;
+use common::causes::in_full;
 use hostd_api::SecretText;
 use hostd_api::session::{OidcSignIn, OidcStarted};
 use jsonwebtoken::errors::ErrorKind;

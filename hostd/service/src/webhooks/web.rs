@@ -1,6 +1,6 @@
 //! HTTP receivers: one signed request per event.
 
-use consensus::causes::in_full;
+use common::causes::in_full;
 use hostd_api::webhook::{CloudEvent, SIGNATURE_HEADER, signature};
 use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;

@@ -7,9 +7,9 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use common::atomic_file::{AtomicFile, Fsync};
+use hostd_client::connection::Connection;
 use statemachine::names;
 use tempfile::TempDir;
-use tools::connection::Connection;
 
 use crate::exit::Failure;
 

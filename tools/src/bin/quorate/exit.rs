@@ -13,9 +13,9 @@ use std::io;
 use std::process::ExitCode;
 
 use hostd_api::Problem;
+use hostd_client::client::ClientError;
 use serde::Serialize;
 use thiserror::Error;
-use tools::client::ClientError;
 
 use crate::args::Format;
 use crate::output::{self, Show};

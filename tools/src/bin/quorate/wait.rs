@@ -3,9 +3,9 @@
 use std::future::Future;
 use std::time::Duration;
 
+use hostd_client::client::ClientError;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
-use tools::client::ClientError;
 
 use crate::args::{Format, Wait};
 use crate::exit::Failure;

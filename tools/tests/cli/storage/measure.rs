@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use hostd_api::storage::DiskCreate;
 use hostd_api::write::WriteResponse;
-use tools::client::{Client, Options};
+use hostd_client::client::{Client, Options};
 
 use crate::site::{Host, TestDir, until};
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use hostd_api::backup::BackupKind;
+use hostd_client::duration::moment;
 use jiff::Timestamp;
 use statemachine::backup::{BackupRetention, BackupTiming};
-use tools::duration::moment;
 
 use super::{DrillArgs, DrillScheduleArgs, Follow, parse_duration, parse_pair};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use hostd_api::backup::StandbySelection;
+use hostd_client::duration::moment;
 use jiff::Timestamp;
-use tools::duration::moment;
 
 use super::{InRepository, LocationArgs, parse_duration, parse_pair};
 

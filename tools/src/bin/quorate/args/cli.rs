@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 use hostd_api::read::At;
-use tools::connection::Connection;
+use hostd_client::connection::Connection;
 
 use super::{
     AffinityCommand, BackupCommand, ClusterCommand, ContextCommand, CustomRoleCommand, DataCenterCommand,

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
+use hostd_client::duration::moment;
 use jiff::Timestamp;
 use statemachine::backup::BackupRetention;
-use tools::duration::moment;
 
 use super::backup::parse_retention;
 use super::parts::parse_mib_per_second;

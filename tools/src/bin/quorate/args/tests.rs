@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use hostd_api::read::At;
 use hostd_api::spec::VmSpecBody;
+use hostd_client::client::Options;
 use jiff::Zoned;
 use jiff::civil::{date, time};
 use statemachine::Seq;
 use statemachine::state::{BlockSize, Discard, DiskBus, DiskFormat, OnError};
-use tools::client::Options;
 
 use super::*;
 use crate::syntax;

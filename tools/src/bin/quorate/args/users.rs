@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use tools::duration::parse_duration;
+use hostd_client::duration::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {

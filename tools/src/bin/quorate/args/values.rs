@@ -206,8 +206,8 @@ impl From<StreamStart> for StartFrom {
     }
 }
 
-use tools::duration::moment;
-pub use tools::duration::parse_duration;
+use hostd_client::duration::moment;
+pub use hostd_client::duration::parse_duration;
 
 /// Parses a seq, a duration ago, or a time. The time zone defaults to the local one and the date to today.
 pub fn parse_when(text: &str) -> Result<At, String> {

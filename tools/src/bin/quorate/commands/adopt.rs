@@ -5,9 +5,9 @@ use std::path::Path;
 use hostd_api::storage::DiskAdopt;
 use hostd_api::vm::VmView;
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use statemachine::state::{ExitReason, VmSpec};
 use statemachine::storage::{DISK_PREFIX, LUN_PREFIX};
-use tools::client::ClientError;
 
 use super::{Context, job};
 use crate::args::Follow;

@@ -6,10 +6,10 @@ use hostd_api::backup::{
 use hostd_api::read::{Item, List};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use serde::Serialize;
 use statemachine::Seq;
 use statemachine::backup::BackupRetention;
-use tools::client::ClientError;
 
 use super::{Context, backup, backup_group, backup_object};
 use crate::exit::Failure;

@@ -9,10 +9,10 @@ use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::DiskView;
 use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use statemachine::backup::BackupObject;
 use statemachine::reasons;
 use statemachine::storage::{DiskId, own_disks_of};
-use tools::client::ClientError;
 
 use super::{Context, backup_choice, backup_ledger, backup_object, events, job};
 use crate::args::RestoreLostArgs;

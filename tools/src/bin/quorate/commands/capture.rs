@@ -9,8 +9,8 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use hostd_api::network::CaptureBody;
+use hostd_client::client::ClientError;
 use indicatif::ProgressBar;
-use tools::client::ClientError;
 
 use super::Context;
 use crate::args::{CaptureArgs, Format};

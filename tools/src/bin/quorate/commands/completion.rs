@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap_complete::Shell;
 use hostd_api::read::List;
+use hostd_client::client::Client;
 use serde::Deserialize;
-use tools::client::Client;
 
 use super::login;
 use crate::exit::Failure;

@@ -3,10 +3,10 @@
 use std::io;
 use std::time::Duration;
 
+use hostd_client::client::ClientError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
-use tools::client::ClientError;
 
 use super::Context;
 use crate::exit::Failure;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use statemachine::state::{Disk, DiskBus, HostMachine, Nic, VmSpec};
 use statemachine::storage::DISK_PREFIX;
-use tools::client::ClientError;
 
 use super::{Context, disk};
 use crate::args::Format;

@@ -4,8 +4,8 @@ use hostd_api::network::NicLink;
 use hostd_api::spec::VmSpecBody;
 use hostd_api::vm::{PlugBody, VmPatch, VmView};
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use statemachine::state::VmSpec;
-use tools::client::ClientError;
 
 use super::vm::wait_for;
 use super::{Context, device_changes, device_notes};

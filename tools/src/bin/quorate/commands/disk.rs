@@ -9,10 +9,10 @@ use hostd_api::storage::{
 };
 use hostd_api::vm::{EmptyBody, PlugBody, VmPatch};
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use statemachine::names;
 use statemachine::state::{Disk, DiskBus};
 use statemachine::storage::{Allocation, DiskContent, ImageFormat, JobKind, StoredDisk, format_size};
-use tools::client::ClientError;
 
 use super::job::{confirm, finish};
 use super::upload::ImageFile;
@@ -97,7 +97,7 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             &format!("disk {disk} updated"),
         ),
         DiskCommand::Paths { disk } => {
-            let timeout = tools::client::storage::STORAGE_TIMEOUT;
+            let timeout = hostd_client::client::storage::STORAGE_TIMEOUT;
             let found: DiskPaths = client.post_query(&["v1", "disks", &disk, "paths"], &EmptyBody {}, timeout).await?;
             output::done(context.format, &found, &found.paths.join("\n"))
         }

@@ -10,10 +10,10 @@ use std::path::Path;
 
 use hostd_api::event::{EventsQuery, StartFrom};
 use hostd_api::write::WriteResponse;
+use hostd_client::client::events::StreamItem;
 use statemachine::Seq;
 use statemachine::batch::{Head, MAX_BATCH_LEN, SealedBatch};
 use statemachine::codec::{self, CodecError, RecordKind};
-use tools::client::events::StreamItem;
 
 use super::Context;
 use crate::args::{EventsArgs, EventsCommand, Format};

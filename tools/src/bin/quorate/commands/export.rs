@@ -10,9 +10,9 @@ use std::process::Command;
 
 use hostd_api::storage::{ContentQuery, SnapshotCreate};
 use hostd_api::transfer::OvfPackage;
+use hostd_client::client::ClientError;
 use ring::digest;
 use statemachine::storage::StoredDisk;
-use tools::client::ClientError;
 use vmtransfer::export::{Contents, DiskSizes, VARIABLES_FILE};
 
 use super::{Context, checksum, download, job, snapshot};

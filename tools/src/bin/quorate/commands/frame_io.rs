@@ -11,10 +11,10 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use hostd_api::storage::frames::{self, ALIGNMENT, BufferPool, DATA_MAX_BYTES, Frame, ZERO_BLOCK_BYTES};
+use hostd_client::client::ClientError;
 use rustix::fs::{OFlags, SeekFrom, seek};
 use rustix::io::Errno;
 use tokio::sync::mpsc;
-use tools::client::ClientError;
 
 use super::Context;
 use crate::exit::Failure;

@@ -9,13 +9,13 @@ use hostd_api::network::{HostNetworkDetails, HostNetworkRequest, NetworkRoleBody
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use statemachine::Seq;
 use statemachine::network::{
     BondMode, ChangeOutcome, ChangeStep, HostInterface, HostNetworkConfig, HostNetworkOptions, InterfaceKind,
     LldpNeighbor, PendingChange,
 };
 use statemachine::view::HostStatus;
-use tools::client::ClientError;
 
 use super::Context;
 use crate::args::{HostNetworkCommand, InterfaceDefinition, NetworkRoleCommand, TrialArgs, Wait, format_interface};

@@ -8,10 +8,10 @@ use hostd_api::host_device::DeviceMappingView;
 use hostd_api::read::List;
 use hostd_api::storage::DiskRequest;
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use serde::Serialize;
 use statemachine::decide::FEATURE_LEVEL;
 use statemachine::state::MachineType;
-use tools::client::ClientError;
 use vmdef::{Image, Location, Selection};
 
 use super::provision::{self, NewDisk};

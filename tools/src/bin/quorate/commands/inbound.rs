@@ -9,9 +9,9 @@ use hostd_api::network::{
 };
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use statemachine::network::FloatingRange;
 use statemachine::{Seq, VmId};
-use tools::client::ClientError;
 
 use super::Context;
 use super::security_group::warn_of_silent_hosts;

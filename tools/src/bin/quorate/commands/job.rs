@@ -6,12 +6,12 @@ use hostd_api::read::{Consistency, Item, List, ReadQuery};
 use hostd_api::storage::{JobStatus, JobView};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::Seq;
 use statemachine::storage::Progress;
-use tools::client::ClientError;
 
 use super::{Context, listed};
 use crate::args::{Follow, JobCommand};

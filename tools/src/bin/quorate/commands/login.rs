@@ -9,10 +9,10 @@ use clap::parser::ValueSource;
 use hostd_api::credentials::{LoginResponse, SignInBody};
 use hostd_api::problem::Code;
 use hostd_api::{ApiToken, SecretText};
+use hostd_client::client::{Client, ClientError, Options};
+use hostd_client::connection::Connection;
 use serde::Serialize;
 use statemachine::state::Account;
-use tools::client::{Client, ClientError, Options};
-use tools::connection::Connection;
 
 use super::Context;
 use crate::args::{Cli, Command, ContextCommand, CredentialArgs, Format, HostCommand, LoginArgs};

@@ -10,9 +10,9 @@ use hostd_api::host_device::{BookedDeviceView, DeviceMappingView};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::VmView;
 use hostd_api::vm_details::HotplugLimit;
+use hostd_client::client::events::StreamItem;
 use jiff::Timestamp;
 use statemachine::{HostId, Seq};
-use tools::client::events::StreamItem;
 
 use super::Context;
 use crate::args::Format;

@@ -2,9 +2,9 @@
 
 use hostd_api::storage::{OriginalBody, VmClone};
 use hostd_api::vm::VmCreate;
+use hostd_client::client::ClientError;
 use serde_json::json;
 use statemachine::state::MachineType;
-use tools::client::ClientError;
 
 use super::Context;
 use crate::args::{Firmware, MachineArgs, OriginArgs};

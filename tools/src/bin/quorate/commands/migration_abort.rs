@@ -1,10 +1,10 @@
 //! Finds why a migration was aborted. Only the event has the reason.
 
 use hostd_api::event::EventsQuery;
+use hostd_client::client::events::StreamItem;
 use serde::Deserialize;
 use statemachine::Seq;
 use statemachine::state::AbortReason;
-use tools::client::events::StreamItem;
 
 use super::Context;
 

@@ -104,7 +104,7 @@ mod webhook;
 use hostd_api::diff::DiffQuery;
 use hostd_api::project::ProjectView;
 use hostd_api::search::SearchQuery;
-use tools::client::{Client, ClientError};
+use hostd_client::client::{Client, ClientError};
 
 use crate::args::{
     AddressSetCommand, AffinityCommand, Cli, ClusterCommand, Command, DeviceMappingCommand, DiskCommand,

@@ -12,11 +12,11 @@ use hostd_api::read::{Item, List};
 use hostd_api::site::Membership;
 use hostd_api::vm::VmCreate;
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use statemachine::command::OverlayOptionsChange;
 use statemachine::names;
 use statemachine::network::Network;
 use statemachine::state::{FirstBoot, FirstUser, Nic, OsKind};
-use tools::client::ClientError;
 
 use super::{Context, physical_network};
 use crate::args::{NetworkArgs, NetworkCommand};

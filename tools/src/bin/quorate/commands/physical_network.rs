@@ -7,8 +7,8 @@ use hostd_api::network::{BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheckDeta
 use hostd_api::read::List;
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use statemachine::network::{NetworkPath, PathStatus};
-use tools::client::ClientError;
 
 use super::{Context, network};
 use crate::args::{MacPoolCommand, ProfileCommand};

@@ -7,9 +7,9 @@ use std::time::Duration;
 use hostd_api::host::{FenceDeviceBody, FenceDeviceTestResult, PowerRequest};
 use hostd_api::read::{Item, List};
 use hostd_api::site::SitePatch;
+use hostd_client::client::ClientError;
 use statemachine::fencing::protection::WATCHDOG_ALARM_PREFIX;
 use statemachine::state::{PowerAction, PowerOutcome};
-use tools::client::ClientError;
 
 use super::Context;
 use crate::args::{FenceDeviceArgs, FenceDeviceCommand, FencingCommand, Wait, unique_pairs};

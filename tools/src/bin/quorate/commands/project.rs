@@ -4,7 +4,7 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use hostd_api::project::{ProjectAssign, ProjectBody, ProjectObjectName, ProjectView};
 use hostd_api::read::{Item, List};
-use tools::client::{Client, ClientError};
+use hostd_client::client::{Client, ClientError};
 
 use super::job::confirm;
 use super::{Context, login};

@@ -10,10 +10,10 @@ use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{DiskRequest, DiskView, OriginalBody, VmClone};
 use hostd_api::vm::{VmCreate, VmPatch};
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use statemachine::state::{Nic, RunStrategy, VmScheduling};
 use statemachine::storage::{Allocation, DISK_PREFIX, DiskContent, ImageFormat};
 use statemachine::{Seq, decide, names};
-use tools::client::ClientError;
 
 use super::upload::ImageFile;
 use super::{Context, disk, fetch, job, network};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use consensus::causes::in_full;
+use common::causes::in_full;
 use consensus::recover::{self, RecoveryPreview};
 use jiff::Timestamp;
 

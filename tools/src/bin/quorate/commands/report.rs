@@ -8,8 +8,8 @@ use std::process::Command;
 use clap::parser::ValueSource;
 use clap::{Parser, ValueEnum};
 use hostd_api::report::{ReportKind, ReportQuery, ReportView};
+use hostd_client::client::{Client, ClientError, Options};
 use hostd_client::report::{ReportArgs, missing_rows_note, table_rows};
-use tools::client::{Client, ClientError, Options};
 
 use super::login;
 use crate::args::Format;

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::Path;
 
 use backup_protocol::{Access, Operation, Response};
+use common::causes::in_full;
 use consensus::backup::{Catalog, History, NewSite, Replay, RestorePoint};
-use consensus::causes::in_full;
 use consensus::recover::IDENTITY_NEXT;
 use hostd_api::display::moment;
 use hostd_api::read::At;

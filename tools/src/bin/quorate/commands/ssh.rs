@@ -5,10 +5,10 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use hostd_client::client::ClientError;
+use hostd_client::connection::Connection;
 use statemachine::names;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tools::client::ClientError;
-use tools::connection::Connection;
 
 use super::Context;
 use crate::args::SshArgs;

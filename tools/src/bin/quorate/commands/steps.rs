@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::{FutureExt, LocalBoxFuture};
 use hostd_api::write::WriteResponse;
-use tools::client::ClientError;
+use hostd_client::client::ClientError;
 
 use super::{Context, events};
 use crate::args::Format;

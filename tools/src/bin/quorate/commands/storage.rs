@@ -9,9 +9,9 @@ use hostd_api::storage::{
 };
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
+use hostd_client::client::storage::STORAGE_TIMEOUT as WITHIN;
 use statemachine::storage::{CephAccess, DomainPhase, DomainPlace, DomainStatus, Iscsi};
-use tools::client::ClientError;
-use tools::client::storage::STORAGE_TIMEOUT as WITHIN;
 
 use super::Context;
 use super::job::confirm;

@@ -2,8 +2,8 @@
 
 use hostd_api::Problem;
 use hostd_api::read::List;
+use hostd_client::client::ClientError;
 use serde_json::Value;
-use tools::client::ClientError;
 
 use super::{Context, lookup};
 use crate::exit::Failure;

@@ -11,9 +11,9 @@ use flate2::write::GzEncoder;
 use hostd_api::event::{EventsQuery, StartFrom};
 use hostd_api::sample::SamplesQuery;
 use hostd_api::vm::VmView;
+use hostd_client::client::events::StreamItem;
 use jiff::Timestamp;
 use serde::Serialize;
-use tools::client::events::StreamItem;
 
 use super::Context;
 use crate::args::SupportCommand;

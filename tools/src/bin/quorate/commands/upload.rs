@@ -13,10 +13,10 @@ use std::time::{Duration, SystemTime};
 
 use futures::TryStreamExt;
 use hostd_api::storage::{ContentQuery, DiskView};
+use hostd_client::client::ClientError;
 use indicatif::ProgressBar;
 use ring::digest;
 use statemachine::storage::{DiskContent, ImageFormat};
-use tools::client::ClientError;
 
 pub use self::identify::DeclaredDisk;
 use super::{Context, checksum, fetch, job};

@@ -8,13 +8,13 @@ use hostd_api::vm::{
     DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRebind, VmRunOnce, VmStart, VmView,
 };
 use hostd_api::write::WriteResponse;
+use hostd_client::client::ClientError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::Seq;
 use statemachine::state::{FirstBoot, Nic, ReleaseClass, RunStrategy};
 use statemachine::storage::{DISK_PREFIX, format_size, places_of};
 use statemachine::view::VmStatus;
-use tools::client::ClientError;
 
 use super::definition::{self, first_boot_files};
 use super::job::confirm;

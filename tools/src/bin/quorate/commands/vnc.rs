@@ -8,10 +8,10 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Stdio;
 
+use hostd_client::client::ClientError;
 use tokio::io::{AsyncReadExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
-use tools::client::ClientError;
 
 use super::{Context, loopback};
 use crate::exit::Failure;

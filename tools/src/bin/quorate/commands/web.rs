@@ -19,11 +19,11 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use hostd_api::problem::Code;
 use hostd_api::{MAX_BODY_BYTES, PROBLEM_MEDIA_TYPE, Problem};
+use hostd_client::client::Options;
+use hostd_client::client::forward::{ForwardedRequest, ForwardedResponse, Forwarder};
 use hyper::upgrade::OnUpgrade;
 use serde::Serialize;
 use tokio::net::TcpListener;
-use tools::client::Options;
-use tools::client::forward::{ForwardedRequest, ForwardedResponse, Forwarder};
 
 use super::{Context, loopback, tunnel};
 use crate::exit::Failure;

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 
 use hostd_api::describe::NameHistory;
 use hostd_api::event::{EventsQuery, FILTER_TERMS_MAX, StartFrom};
+use hostd_client::client::events::StreamItem;
+use hostd_client::client::{Client, ClientError};
 use serde_json::Value;
 use statemachine::state::Account;
 use statemachine::{VmId, names};
-use tools::client::events::StreamItem;
-use tools::client::{Client, ClientError};
 
 use crate::output::{self, Names};
 

@@ -2,10 +2,10 @@
 
 use hostd_api::Cursor;
 use hostd_api::event::EventsQuery;
+use hostd_client::client::events::StreamItem;
+use hostd_client::client::{Client, ClientError};
 use jiff::Timestamp;
 use statemachine::Seq;
-use tools::client::events::StreamItem;
-use tools::client::{Client, ClientError};
 
 const FIRST_STEP_BATCHES: u64 = 32;
 

@@ -15,9 +15,9 @@ use std::path::Path;
 use consensus::pki::Identity;
 use consensus::pki::identity::CERTIFICATE_FILE;
 use hostd_api::DEFAULT_SOCKET;
+use hostd_client::client::{Client, Options};
 use hostd_node::config::{Config, DEFAULT_PATH};
 use statemachine::{HostId, SiteId};
-use tools::client::{Client, Options};
 
 use super::Context;
 use crate::args::HostSettingsArgs;
