@@ -8,7 +8,7 @@ use hostd_api::report::{ReportPoint, ReportSeries};
 use sqlx::{AssertSqlSafe, query_as};
 
 use crate::database::Database;
-use crate::report::{Availability, Period, StatusPeriod, measured, presence};
+use crate::report::{Availability, Period, StatusPeriod, measured};
 use crate::scope::ReportScope;
 use crate::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 
@@ -54,7 +54,8 @@ pub(crate) fn uptime(statuses: &[StatusPeriod], period: Period) -> ReportSeries 
     let steps = Steps::new(period, MINUTE_MS);
     let mut totals: BTreeMap<i64, (i64, i64)> = BTreeMap::new();
     for status in statuses {
-        let Some(availability) = presence(&status.status).filter(|it| *it != Availability::PlannedDown) else {
+        let Some(availability) = Availability::of_status(&status.status).filter(|it| *it != Availability::PlannedDown)
+        else {
             continue;
         };
         let to_ms = status.to_ms.unwrap_or(i64::MAX);

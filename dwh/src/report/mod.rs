@@ -3,6 +3,7 @@
 mod backups;
 mod capacity;
 mod changes;
+mod failures;
 pub(crate) mod queue;
 mod request;
 mod sentences;
@@ -15,7 +16,7 @@ use hostd_api::report::csv;
 pub use hostd_api::report::text;
 use serde_json::{Map, Value};
 
-pub(crate) use self::uptime::{Availability, StatusPeriod, needs_confirmation, presence};
+pub(crate) use self::uptime::{Availability, StatusPeriod, needs_confirmation};
 pub(crate) use self::usage::measured;
 
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];

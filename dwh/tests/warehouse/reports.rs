@@ -6,10 +6,10 @@ use dwh::tally::{HOUR_MS, MINUTE_MS};
 use hostd_api::report::{ReportKind, ReportRequest, ReportView};
 use serde_json::{Value, json};
 use sqlx::AssertSqlSafe;
-use statemachine::ProjectId;
-use statemachine::command::{Command, ProjectChange, ProjectCommand, VmChange};
+use statemachine::command::{Actor, Command, ProjectChange, ProjectCommand, VmChange};
 use statemachine::project::OwnedObject;
-use statemachine::state::{MachineType, RunStrategy, VmSpec};
+use statemachine::state::{ExitReason, GuestStatus, MachineType, RunStrategy, StopMode, VmSpec};
+use statemachine::{HostId, ProjectId, VmId};
 
 use super::block_on;
 use super::inventory::upgraded;
@@ -108,5 +108,115 @@ fn a_project_gets_only_the_time_and_the_name_of_its_ownership() {
                 assert!(report(&database, *kind, end_ms, Some(Vec::new())).await.rows.is_empty(), "{name}");
             }
         }
+    });
+}
+
+/// Without high availability, so that it stays down after an exit.
+fn start_new_vm(log: &mut Log, name: &str, host: HostId) -> VmId {
+    let spec = VmSpec { vcpus: 1, memory_mib: 64, kernel: "/k".to_owned(), ..VmSpec::default() };
+    log.root(Command::VmDefine { name: name.to_owned(), cluster: None, spec, run_strategy: RunStrategy::Manual });
+    let vm = log.fold.state.vm_by_name(name).unwrap().0;
+    log.root(Command::VmStart { vm, host: Some(host) });
+    vm
+}
+
+fn report_status(log: &mut Log, vm: VmId, status: GuestStatus) {
+    let permit = log.fold.state.vms.get(&vm).unwrap().permit.unwrap();
+    let report = log.report(permit.host);
+    log.execute(Actor::Host(permit.host), Command::ReportVmStatus { report, vm, epoch: permit.epoch, status });
+}
+
+fn report_exit(log: &mut Log, vm: VmId, reason: ExitReason) {
+    let permit = log.fold.state.vms.get(&vm).unwrap().permit.unwrap();
+    let (report, epoch, detail) = (log.report(permit.host), permit.epoch, String::new());
+    log.execute(Actor::Host(permit.host), Command::ReportVmExited { report, vm, epoch, reason, detail });
+}
+
+/// All VMs start at 1000 s and exit at 2000 s. Users act on some of them at 3000 s.
+fn exited_vms() -> Log {
+    let mut log = Log::new();
+    let (first, third) = (log.hosts()[0], log.hosts()[2]);
+    let mut run = |name: &str, host| {
+        let vm = start_new_vm(&mut log, name, host);
+        report_status(&mut log, vm, GuestStatus::Up);
+        vm
+    };
+    let [crashed, deleted, halted, restarted, stopping, shut_down] =
+        ["crashed", "deleted", "halted", "restarted", "stopping", "shut-down"].map(|name| run(name, first));
+    let [_, rebooting] = ["fenced", "rebooting"].map(|name| run(name, third));
+    let unstartable = start_new_vm(&mut log, "unstartable", first);
+
+    log.now_ms = 1_030_000;
+    report_exit(&mut log, unstartable, ExitReason::StartFailed);
+
+    log.now_ms = 2_000_000;
+    log.root(Command::VmStop { vm: stopping, mode: StopMode::Shutdown });
+    for vm in [crashed, deleted, halted, restarted, stopping] {
+        report_exit(&mut log, vm, ExitReason::GuestFault);
+    }
+    report_exit(&mut log, shut_down, ExitReason::GuestPoweredOff);
+    log.root(statemachine::command::InventoryCommand::VmReboot { vm: rebooting }.into());
+    log.as_leader(Command::HostLost { host: third });
+    log.root(Command::HostConfirmOff { host: third });
+
+    log.now_ms = 3_000_000;
+    log.root(Command::VmDelete { vm: deleted });
+    let change = VmChange { run_strategy: Some(RunStrategy::Halted), ..VmChange::default() };
+    log.root(Command::VmChange { vm: halted, change });
+    log.root(Command::VmStart { vm: restarted, host: Some(first) });
+    log.now_ms = 3_010_000;
+    report_status(&mut log, restarted, GuestStatus::Up);
+    log
+}
+
+#[test]
+fn a_vm_that_stays_down_after_a_failure_is_in_an_outage() {
+    let (log, home, server) = (exited_vms(), tempfile::tempdir().unwrap(), Postgres::start());
+    block_on(async {
+        for url in [format!("sqlite:{}/dwh.db", home.path().display()), server.url()] {
+            let database = upgraded(&url, &log).await;
+            let uptime = report(&database, ReportKind::Uptime, 4_000_000, None).await;
+            assert_eq!(
+                cells(&uptime, &["name", "outages", "missing_s", "resting_s"]),
+                json!([
+                    ["crashed", 1, 2000.0, 0],
+                    ["db", 0, 0.0, 0],
+                    ["deleted", 1, 1000.0, 0],
+                    ["fenced", 1, 2000.0, 0],
+                    ["halted", 1, 1000.0, 1000],
+                    ["rebooting", 1, 2000.0, 0],
+                    ["restarted", 1, 1010.0, 0],
+                    ["shut-down", 0, 0.0, 2000],
+                    ["stopping", 0, 0.0, 2000],
+                    ["unstartable", 1, 2970.0, 30],
+                ])
+            );
+
+            let (kind, from_ms, to_ms) = (ReportKind::Uptime, 3_600_000, 4_000_000);
+            let request = ReportRequest { kind, from_ms, to_ms, count: 10, projects: None };
+            let later = database.report(&request, None).await.unwrap();
+            assert_eq!(cells(&later, &["name", "up_percent"])[0], json!(["crashed", 0.0]));
+            assert_eq!(values(&later, "up_percent")[0], 100.0 * 2.0 / 6.0, "db and restarted run, and four VMs failed");
+        }
+    });
+}
+
+#[test]
+fn the_switchover_of_a_migration_is_no_outage() {
+    let (mut log, home) = (Log::new(), tempfile::tempdir().unwrap());
+    let (vm, target) = (log.vm(), log.hosts()[2]);
+    log.now_ms = 2_000_000;
+    log.root(Command::VmMigrate { vm, host: Some(target) });
+    log.now_ms += 1000;
+    let (migration, loaded) = (log.fold.state.migrations.get(&vm).unwrap().id, log.report(target));
+    log.execute(Actor::Host(target), Command::ReportMigrationLoaded { report: loaded, vm, migration });
+    for status in [GuestStatus::PoweringUp, GuestStatus::Up] {
+        log.now_ms += 1000;
+        report_status(&mut log, vm, status);
+    }
+    block_on(async {
+        let database = upgraded(&format!("sqlite:{}/dwh.db", home.path().display()), &log).await;
+        let uptime = report(&database, ReportKind::Uptime, 3_000_000, None).await;
+        assert_eq!(cells(&uptime, &["name", "outages", "up_s"]), json!([["db", 0, 2000]]));
     });
 }

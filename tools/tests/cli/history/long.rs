@@ -118,6 +118,10 @@ impl Script {
 
     fn start_vm(&mut self, name: &str) {
         self.record.set(name, &[Stopped, Up]);
+        self.run_start(name);
+    }
+
+    fn run_start(&mut self, name: &str) {
         self.run(&format!("vm start {name} --host {} --wait", self.record.vms[name].host));
         self.note_start(name);
     }
@@ -231,7 +235,8 @@ impl Script {
         });
         let vm = self.rig.show(&show);
         if vm["status"] == "Down" {
-            self.start_vm(name);
+            // The outage lasts until the guest is up.
+            self.run_start(name);
         } else if vm["host_name"] != self.record.vms[name].host {
             self.note_start(name);
             self.stop_vm(name);
