@@ -354,8 +354,10 @@ async fn run(args: Args) -> anyhow::Result<bool> {
             let kind = ReportKind::named(&about).expect("clap accepts only the names of reports");
             let report = database.report(&ReportRequest { kind, from_ms, to_ms, count, projects: None }, None).await?;
             match output {
-                ReportFormat::Csv => write_stdout(&report.csv())?,
-                ReportFormat::Json => print_line(serde_json::to_string_pretty(&report.rows)?)?,
+                ReportFormat::Csv => write_stdout(&report.without_sparkline_column().csv())?,
+                ReportFormat::Json => {
+                    print_line(serde_json::to_string_pretty(&report.without_sparkline_column().rows)?)?
+                }
                 ReportFormat::Table => {
                     let mut table = comfy_table::Table::new();
                     let titles = report.columns.iter().map(|title| title.replace('_', " ").to_uppercase());

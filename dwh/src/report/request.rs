@@ -36,6 +36,6 @@ impl Database {
         };
         let columns: Vec<String> = titles.into_iter().map(str::to_owned).collect();
         let rows = rows.into_iter().map(|row| columns.iter().cloned().zip(row).collect()).collect();
-        Ok(ReportView { from, to, columns, rows, series, lag: None })
+        Ok(ReportView { from, to, columns, rows, series, lag: None, sparklines: None })
     }
 }

@@ -49,3 +49,17 @@ fn samples_are_not_read_while_the_file_system_is_nearly_full() {
     assert!(full.contains("less than 512 MiB free"), "{full}");
     assert!(spacious.contains("hostd.sock") && !spacious.contains("MiB free"), "{spacious}");
 }
+
+#[test]
+fn only_the_table_of_a_report_has_a_timeline() {
+    let home = tempfile::tempdir().expect("a directory");
+    let database = format!("sqlite:{}", home.path().join("dwh.db").display());
+    super::block_on(async { drop(super::inventory::upgraded(&database, &super::Log::new()).await) });
+    for (format, has_timeline) in [("table", true), ("csv", false), ("json", false)] {
+        let mut dwhd = Command::new(env!("CARGO_BIN_EXE_dwhd"));
+        let output = dwhd.args(["--database", &database, "report", "uptime", "-o", format]).output();
+        let text = String::from_utf8(output.expect("it starts").stdout).expect("UTF-8").to_lowercase();
+        assert!(text.contains("db"), "{text}");
+        assert_eq!([text.contains("timeline"), text.contains('█')], [has_timeline; 2], "{text}");
+    }
+}

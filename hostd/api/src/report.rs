@@ -15,6 +15,8 @@ use crate::time;
 pub const LAG_HEADER: &str = "quorate-report-lag";
 /// A minute is normally stored within two more minutes.
 const STATISTICS_DELAY_MAX_MS: u64 = 5 * 60_000;
+/// A report has at most one of these.
+const SPARKLINE_COLUMNS: [&str; 2] = ["timeline", "bars"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -82,6 +84,19 @@ pub struct ReportView {
     /// Null if the data warehouse is up to date.
     #[schema(required = true)]
     pub lag: Option<ReportLag>,
+    /// An extra column for a table in a terminal. Absent if the report has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sparklines: Option<ReportSparklines>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReportSparklines {
+    /// `timeline` or `bars`.
+    pub column: String,
+    /// The number of columns before it.
+    pub position: u32,
+    /// Unicode block characters, one text for each row.
+    pub cells: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -119,7 +134,7 @@ pub struct ReportLag {
 pub enum WarehouseRequest {
     /// Returns the [`WarehouseStatus`] for a period, after waiting briefly for this seq.
     Status { min_seq: Seq, from_ms: i64, to_ms: i64 },
-    /// Returns a `Result<ReportView, Problem>`.
+    /// Returns a `Result<ReportView, Problem>` that has its sparklines as a column, which every hostd passes on.
     Report(ReportRequest),
 }
 
@@ -195,6 +210,27 @@ impl WarehouseStatus {
 }
 
 impl ReportView {
+    /// For CSV and JSON. Moves the column to [`ReportView::sparklines`].
+    pub fn without_sparkline_column(mut self) -> ReportView {
+        if let Some(position) = self.columns.iter().position(|column| SPARKLINE_COLUMNS.contains(&column.as_str())) {
+            let column = self.columns.remove(position);
+            let cells = self.rows.iter_mut().map(|row| text(&row.remove(&column).unwrap_or_default())).collect();
+            self.sparklines = Some(ReportSparklines { column, position: position as u32, cells });
+        }
+        self
+    }
+
+    /// For a table in a terminal. The report of a host of release 0.4 already has the column.
+    pub fn with_sparkline_column(mut self) -> ReportView {
+        if let Some(ReportSparklines { column, position, cells }) = self.sparklines.take() {
+            for (row, cell) in self.rows.iter_mut().zip(cells) {
+                row.insert(column.clone(), Value::String(cell));
+            }
+            self.columns.insert((position as usize).min(self.columns.len()), column);
+        }
+        self
+    }
+
     /// The rows for display, in the order of the columns.
     pub fn texts(&self) -> impl Iterator<Item = Vec<String>> {
         self.rows.iter().map(|row| self.columns.iter().map(|it| row.get(it).map(text).unwrap_or_default()).collect())
@@ -242,11 +278,29 @@ fn quoted(cell: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn only_a_whole_hundred_is_shown_as_100() {
         assert_eq!([99.984_f64, 99.999, 100.0].map(|it| text(&Value::from(it))), ["99.98", "99.99", "100.00"]);
+    }
+
+    #[test]
+    fn only_a_table_has_the_sparkline_column() {
+        for column in SPARKLINE_COLUMNS {
+            let (at, columns) = ("2026-12-01T00:00:00Z", ["name", column, "up_s"]);
+            let rows = json!([{"name": "web", column: " ▄█", "up_s": 7}]);
+            let json = json!({"from": at, "to": at, "columns": columns, "rows": rows, "series": []});
+            let table: ReportView = serde_json::from_value(json).unwrap();
+            let data = table.clone().without_sparkline_column();
+            assert_eq!(data.csv(), "name,up_s\r\nweb,7\r\n");
+            assert_eq!(json!(data.rows), json!([{"name": "web", "up_s": 7}]));
+            assert_eq!(data.clone().without_sparkline_column(), data);
+            assert_eq!(data.with_sparkline_column(), table);
+            assert_eq!(table.clone().with_sparkline_column(), table);
+        }
     }
 
     #[test]

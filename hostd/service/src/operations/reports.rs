@@ -48,7 +48,8 @@ pub async fn show(reader: &Reader, name: &str, query: ReportQuery) -> Result<Rep
     let slots = if projects.is_some() { &PROJECT_REPORTS } else { &SITE_REPORTS };
     let _slot = slots.acquire().await?;
     let count = query.count.unwrap_or(ReportRequest::DEFAULT_COUNT);
-    reader.host.warehouse.report(member, ReportRequest { kind, from_ms, to_ms, count, projects }).await
+    let report = reader.host.warehouse.report(member, ReportRequest { kind, from_ms, to_ms, count, projects }).await?;
+    Ok(report.without_sparkline_column())
 }
 
 pub async fn warehouses(reader: &Reader) -> Result<List<WarehouseView>, Problem> {

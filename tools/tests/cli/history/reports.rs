@@ -33,12 +33,23 @@ fn number_in(cell: &Value, index: usize) -> Value {
     json!(cell.as_str().and_then(|text| text.split(' ').nth(index)?.parse::<f64>().ok()))
 }
 
+/// Cuts the cell out by its offset, because an empty bar is a space.
+fn timeline_in(table: &str, name: &str) -> Option<String> {
+    let mut lines = table.lines().map(str::trim_start);
+    let offset = lines.next()?.find("TIMELINE")?;
+    let line = lines.find(|line| line.split(' ').next() == Some(name))?;
+    Some(line.chars().skip(offset).take(BUCKETS as usize).collect())
+}
+
 impl Reports<'_> {
+    fn run_report(&self, kind: &str, period: Range, format: &str) -> Result<String, String> {
+        let [from, to] = [period.0, period.1].map(|at_s| Timestamp::from_millisecond((at_s * 1000.0) as i64).unwrap());
+        self.rig.hosts[0].try_to(&format!("report {kind} --database {} --from {from} --to {to} -o {format}", self.url))
+    }
+
     /// A failed report is a mismatch, and has no rows.
     fn report(&mut self, kind: &str, period: Range) -> Vec<Value> {
-        let [from, to] = [period.0, period.1].map(|at_s| Timestamp::from_millisecond((at_s * 1000.0) as i64).unwrap());
-        let output =
-            self.rig.hosts[0].try_to(&format!("report {kind} --database {} --from {from} --to {to} -o json", self.url));
+        let output = self.run_report(kind, period, "json");
         let rows = output.and_then(|text| serde_json::from_str::<Vec<Value>>(&text).map_err(|error| error.to_string()));
         rows.unwrap_or_else(|error| {
             self.comparison.add(&format!("{}: report {kind}", self.name), "rows", &error, false);
@@ -62,8 +73,11 @@ impl Reports<'_> {
             let rows = self.report(kind, period);
             let prefix = format!("{}: report {kind} ({label})", self.name);
             self.comparison.equal(&format!("{prefix} names"), &subjects[..], &names(&rows)[..]);
+            let table = self.run_report(kind, period, "table").unwrap_or_default();
             for subject in subjects {
-                self.compare_uptime_row(&format!("{prefix} {subject}"), subject, period, row(&rows, subject));
+                let prefix = format!("{prefix} {subject}");
+                self.compare_uptime_row(&prefix, subject, period, row(&rows, subject));
+                self.compare_timeline(&prefix, subject, period, &timeline_in(&table, subject).unwrap_or_default());
             }
         }
     }
@@ -88,8 +102,9 @@ impl Reports<'_> {
         // Only a setup or a recovery is in the log as an outage, in up to three parts. A requested start is none.
         let most = if seconds(Missing).1 > 0.0 { 3.0 * (record.outages_in(period) + 1.0) } else { 0.0 };
         self.comparison.within(&format!("{prefix} outages"), Range(0.0, most), &row["outages"]);
+    }
 
-        let timeline = row["timeline"].as_str().unwrap_or_default();
+    fn compare_timeline(&mut self, prefix: &str, subject: &str, period: Range, timeline: &str) {
         let width_s = (period.1 - period.0) / f64::from(BUCKETS);
         let is_wrong = |(index, bar): &(u32, char)| {
             let from_s = period.0 + f64::from(*index) * width_s;
