@@ -31,7 +31,8 @@ class Table(unittest.TestCase):
     def test_every_script_release_and_model_is_listed(self):
         scripts = [it for it in (ROOT / "jepsen").iterdir() if it.is_file() and os.access(it, os.X_OK)]
         expected = [f"jepsen/{it.name} " for it in scripts if not it.suffix]
-        expected += [f"build-release {it.parent.name}" for it in ROOT.glob("jepsen/compat/*/answers")]
+        expected += [f"build-release {it.parent.name}); jepsen/compat/upgrade" for it in ROOT.glob("jepsen/compat/*/client.sh")]
+        expected += [f"target/debug jepsen/compat/{it.parents[1].name}" for it in ROOT.glob("jepsen/compat/*/answers/roles.json")]
         targets = re.findall(r"^([a-z]+-(?:model|sim)):", (ROOT / "Makefile").read_text(), re.MULTILINE)
         expected += [f"make {it}" for it in [*targets, "package", "semver", "fuzz "]]
         self.assertEqual([it for it in expected if not any(it in f"{suite.command} {suite.full}" for suite in SUITES)], [])

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """The SQLite database of dwhd. Python's sqlite3 reads the rows, independently of dwhd.
 
-warehouse.py make PACK     fills the database from the running site and records dwhd's reports
-warehouse.py check PACK    opens that database with the dwhd of $bin; prints a line for each check
-warehouse.py follow PACK   after `check`, once the site has a quorum: adds the events of today's programs
+warehouse.py make      fills the database from the running site
+warehouse.py check     opens that database with the dwhd of $bin; prints a line for each check
+warehouse.py follow    after `check`, once the site has a quorum: adds the events of today's programs
 """
 
 import json
@@ -62,7 +62,7 @@ def missing_rows(view: str, *, has_continued: bool) -> Iterator[str]:
             yield f"{view} lost {len(missing)} rows, such as {missing[0]}"
 
 
-def opens(_: Path) -> Iterator[str]:
+def opens() -> Iterator[str]:
     expected = query(ORIGINAL, "SELECT count(*) FROM v1_events")[0][0]
     output = run("dwhd", "query", "SELECT count(*) FROM v1_events")
     if str(expected) not in output.split():
@@ -72,21 +72,13 @@ def opens(_: Path) -> Iterator[str]:
         yield from missing_rows(view, has_continued=False)
 
 
-def row_matches(was: dict, now: dict) -> bool:
-    """6b0a5d2 counted a requested start as an outage. That time has moved from `missing_s` to `resting_s`."""
-    if "missing_s" not in was or was["missing_s"] <= now["missing_s"]:
-        return was.items() <= now.items()
-    moved_s = was["missing_s"] - now["missing_s"]
-    # resting_s is rounded down.
-    has_moved = abs(now["resting_s"] - was["resting_s"] - moved_s) <= 1
-    return has_moved and now["outages"] <= was["outages"] and all(was[key] == now[key] for key in ("name", "up_s"))
-
-
-def reports_match(answers: Path) -> Iterator[str]:
-    for command, old in json.loads(answers.read_text()).items():
-        new = json.loads(run("quorate", *command.split()))
-        if len(old) != len(new) or any(not row_matches(was, now) for was, now in zip(old, new, strict=True)):
-            yield f"`quorate {command}` has other rows"
+def reports_have_rows() -> Iterator[str]:
+    """The figures are not compared: a release may correct how a report computes them from the stored rows."""
+    period_ms = query(ORIGINAL, "SELECT min(at_ms), max(at_ms) FROM v1_events")[0]
+    start, end = (f"{datetime.fromtimestamp(ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}" for ms in period_ms)
+    for report in REPORTS:
+        if not json.loads(run("quorate", "report", report, "--from", start, "--to", end, "-o", "json")):
+            yield f"`quorate report {report}` has no rows"
 
 
 def history_is_kept() -> Iterator[str]:
@@ -96,7 +88,7 @@ def history_is_kept() -> Iterator[str]:
             yield from missing_rows(view, has_continued=True)
 
 
-def continues(_: Path) -> Iterator[str]:
+def continues() -> Iterator[str]:
     stream = [json.loads(line) for line in run("quorate", "events", "--from", "oldest", "-o", "json").splitlines()]
     if len(stream) <= query(DATABASE, "SELECT count(*) FROM v1_events")[0][0]:
         yield "the event stream has nothing that the database lacks"
@@ -109,47 +101,39 @@ def continues(_: Path) -> Iterator[str]:
     yield from history_is_kept()
 
 
-def rebuilds(_: Path) -> Iterator[str]:
+def rebuilds() -> Iterator[str]:
     run("dwhd", "rebuild")
     yield from history_is_kept()
 
 
-Checks = dict[str, Callable[[Path], Iterator[str]]]
+Checks = dict[str, Callable[[], Iterator[str]]]
 CHECKS: Checks = {
     "the database opens and has the same rows": opens,
-    "reports are the same": reports_match,
+    "each report has rows": reports_have_rows,
     "dwhd continues without a gap and keeps the history": continues,
     "a rebuild gives the same history": rebuilds,
 }
 
 
-def make(answers: Path) -> None:
+def make() -> None:
     DATABASE.parent.mkdir()
     run("dwhd", "catchup")
-    # The period ends before the last event, and before the last sample of each of the three hosts, so that no report
-    # depends on when it is run: the time after a host's last sample later counts as unknown.
-    first_ms, last_ms = query(DATABASE, "SELECT min(at_ms), max(at_ms) FROM v1_events")[0]
-    last_ms = min(last_ms, query(DATABASE, "SELECT at_ms FROM last_sample ORDER BY at_ms DESC")[2][0])
-    start, end = (f"{datetime.fromtimestamp(ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}" for ms in (first_ms, last_ms))
-    commands = [f"report {report} --from {start} --to {end} -o json" for report in REPORTS]
-    reports = {command: json.loads(run("quorate", *command.split())) for command in commands}
-    answers.write_text(json.dumps(reports, indent=1, ensure_ascii=False) + "\n")
 
 
-def follow(answers: Path) -> int:
+def follow() -> int:
     what = "dwhd adds the events of today's programs"
     age_days = (time.time() - query(ORIGINAL, "SELECT max(at_ms) FROM v1_events")[0][0] / 1000) / 86400
     if age_days > FOLLOW_MAX_AGE_DAYS:
         print(f"skip warehouse: {what}: computing the {age_days:.0f} days since the pack was made takes too long")
         return 0
-    return check({what: continues}, answers)
+    return check({what: continues})
 
 
-def check(checks: Checks, answers: Path) -> int:
+def check(checks: Checks) -> int:
     failed = False
     for what, find_problems in checks.items():
         try:
-            problems = "; ".join(find_problems(answers)).replace("\n", " ")
+            problems = "; ".join(find_problems()).replace("\n", " ")
         except (RuntimeError, sqlite3.Error) as error:
             problems = str(error).replace("\n", " ")
         print(f"FAIL warehouse: {what}: {problems[:400]}" if problems else f"ok   warehouse: {what}", flush=True)
@@ -158,11 +142,11 @@ def check(checks: Checks, answers: Path) -> int:
 
 
 if __name__ == "__main__":
-    verb, reports_file = sys.argv[1], Path(sys.argv[2], "answers", "reports.json")
+    verb = sys.argv[1]
     if verb == "make":
-        make(reports_file)
+        make()
     elif verb == "follow":
-        sys.exit(follow(reports_file))
+        sys.exit(follow())
     else:
         shutil.copytree(DATABASE.parent, ORIGINAL.parent)
-        sys.exit(check(CHECKS, reports_file))
+        sys.exit(check(CHECKS))

@@ -1,4 +1,4 @@
-//! Compatibility with the stored data and interfaces of earlier releases; see `jepsen/compat/README.md`.
+//! Compatibility with the stored data of every release and the interfaces of the last; see `jepsen/compat/README.md`.
 //!
 //! Needs root to create namespaces; `make test` skips it where that is not possible.
 
@@ -19,9 +19,9 @@ macro_rules! pack_tests {
 }
 
 pack_tests! {
-    data_and_clients_of_release_0_1_still_work: "1ef92bf",
-    data_and_clients_of_release_0_2_still_work: "6b0a5d2",
-    data_and_clients_of_release_0_3_still_work: "c2c3de69",
+    data_of_release_0_1_still_opens: "1ef92bf",
+    data_of_release_0_2_still_opens: "6b0a5d2",
+    data_of_release_0_3_still_opens: "c2c3de69",
     data_and_clients_of_release_0_4_still_work: "07bce190",
 }
 
