@@ -272,17 +272,16 @@ mod tests {
 
     #[test]
     fn filters_with_public_module_paths_select_the_modules_of_all_hostd_crates() {
-        let cases: [(&str, &[&str]); 12] = [
+        let cases: [(&str, &[&str]); 11] = [
             ("info", &[]),
-            ("info,hostd::agent::reconcile=debug", &["reconcile"]),
+            ("info,hostd::reconcile::event_loop=debug", &["reconcile"]),
             ("info,hostd::reconcile=debug", &["reconcile", "write_ahead"]),
-            ("hostd_agent::agent=debug,hostd_agent::agent::reconcile=off", &["write_ahead"]),
-            ("info,hostd::agent=debug", &["reconcile", "write_ahead"]),
+            ("hostd_agent::reconcile=debug,hostd_agent::reconcile::event_loop=off", &["write_ahead"]),
             ("hostd=debug", &["lease", "ca", "reconcile", "write_ahead", "webhooks", "api", "daemon"]),
-            ("hostd=debug,hostd::agent=warn,hostd::api=off", &["lease", "ca", "webhooks", "daemon"]),
+            ("hostd=debug,hostd::reconcile=warn,hostd::api=off", &["lease", "ca", "webhooks", "daemon"]),
             ("hostd::lease,hostd::webhooks=trace,hostd::daemon=debug", &["lease", "webhooks", "daemon"]),
             ("hostd::bootstrap=debug,hostd::storage=debug", &["ca", "write_ahead"]),
-            ("hostd::bootstrap::authority=off,hostd::bootstrap=debug", &[]),
+            ("hostd::bootstrap::ca=off,hostd::bootstrap=debug", &[]),
             ("hostd_rest::api=debug", &["api"]),
             ("hostd::api=debug,hostd_rest::api=off", &[]),
         ];

@@ -357,18 +357,13 @@ fn set_usage(metrics: &Metrics, sample: &Sample) {
 fn set_hosts(metrics: &Metrics, own: HostId, state: &State) {
     metrics.fence_lease_wait_seconds.set(statemachine::fencing::profile::lease_wait(state, own).as_secs_f64());
     metrics.fence_watchdog_suspended.set(i64::from(state.suspended_watchdogs.contains(&own)));
-    for gauge in [&metrics.hosts, &metrics.host_count] {
-        set_all(gauge, state.hosts.iter().map(|(id, host)| host_status_in(state, *id, host).to_string()));
-    }
+    set_all(&metrics.hosts, state.hosts.iter().map(|(id, host)| host_status_in(state, *id, host).to_string()));
     metrics.host_power_saving.reset();
     for (id, entry) in state.power_saving_hosts.iter() {
         let Some(host) = state.hosts.get(id) else { continue };
         metrics.host_power_saving.with_label_values(&[host.name.as_str(), entry.phase.as_str()]).set(1);
     }
-    for gauge in [&metrics.host_vms, &metrics.host_vm_count] {
-        let guests = state.permits_on(own);
-        set_all(gauge, guests.map(|(id, vm, _)| vm_status(state, id, vm).to_string()));
-    }
+    set_all(&metrics.host_vms, state.permits_on(own).map(|(id, vm, _)| vm_status(state, id, vm).to_string()));
     metrics.host_info.reset();
     let Some(host) = state.hosts.get(&own) else { return };
     let label = own.to_string();

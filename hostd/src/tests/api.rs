@@ -206,7 +206,9 @@ async fn a_scrape_shows_this_host() {
     for line in ["quorate_raft_is_leader 1", "quorate_raft_voters 1", "quorate_events_oldest_seq 1", "name=\"h1\""] {
         assert!(text.contains(line), "{line} in\n{text}");
     }
-    assert_eq!(host.get("/metrics/vms").await.0, StatusCode::OK);
+    for path in ["/metrics/vms", "/metrics?old_names=false", "/metrics/vms?old_names=false"] {
+        assert_eq!(host.get(path).await.0, StatusCode::OK, "{path}");
+    }
 }
 
 #[tokio::test]

@@ -14,19 +14,6 @@ use prometheus::{CounterVec, Gauge, GaugeVec, IntCounter, IntCounterVec, IntGaug
 /// Media type of the text form.
 pub const MEDIA_TYPE: &str = prometheus::TEXT_FORMAT;
 
-/// Names from earlier releases that violate Prometheus naming rules. They are still exported alongside the new ones, so
-/// that dashboards keep working.
-pub const OLD_NAMES: [&str; 3] = ["quorate_host_count", "quorate_host_vm_count", "quorate_vm_lease_remaining_ms"];
-
-/// Removes the series of [`OLD_NAMES`] from a scrape.
-pub fn without_old_names(scraped: &str) -> String {
-    let is_old = |line: &&str| {
-        let named = line.trim_start_matches("# HELP ").trim_start_matches("# TYPE ");
-        named.split([' ', '{']).next().is_some_and(|name| OLD_NAMES.contains(&name))
-    };
-    scraped.lines().filter(|line| !is_old(line)).flat_map(|line| [line, "\n"]).collect()
-}
-
 macro_rules! metrics {
     ($($(#[$doc:meta])* $field:ident : $type:ident $([$($label:literal),+])? = $name:literal, $help:literal;)*) => {
         /// Every series of a node.
@@ -128,10 +115,8 @@ metrics! {
     // -- hosts
     host_info: IntGaugeVec["host", "name", "version"] = "quorate_host_info", "This host; always 1.";
     hosts: IntGaugeVec["status"] = "quorate_hosts", "Hosts of the site by status, as this host sees them.";
-    host_count: IntGaugeVec["status"] = "quorate_host_count", "Old name of quorate_hosts.";
     host_power_saving: IntGaugeVec["host_name", "phase"] = "quorate_host_power_saving", "1 for each host that power saving has powered off and not activated again.";
     host_vms: IntGaugeVec["status"] = "quorate_host_vms", "VMs with a permit on this host, by status.";
-    host_vm_count: IntGaugeVec["status"] = "quorate_host_vm_count", "Old name of quorate_host_vms.";
     host_memory_mib: IntGaugeVec["kind"] = "quorate_host_memory_mib", "Memory for guests on this host: capacity, used by permits, and guaranteed to them.";
     host_memory_short: IntGauge = "quorate_host_memory_short", "Whether this host is overcommitted and its guests need more memory than it has (1) or not (0).";
     host_balloon_bytes: IntGaugeVec["vm", "name", "kind"] = "quorate_host_balloon_bytes", "Memory that the balloon of a guest on this host should take (target), and has taken (actual).";
@@ -175,7 +160,7 @@ metrics! {
     fence_fenced: IntCounter = "quorate_fence_fenced_total", "Unreachable hosts that this host, as leader, fenced.";
     fence_lease_wait_seconds: Gauge = "quorate_fence_lease_wait_seconds", "Time from this host's last grant until lease expiry can fence it, by the failover profile that is in effect for it.";
     fence_watchdog_armed: IntGauge = "quorate_fence_watchdog_armed", "Whether this host's watchdog is armed (1) or not (0).";
-    fence_watchdog_suspended: IntGauge = "quorate_fence_watchdog_suspended", "Whether `fencing disarm` has suspended this host's watchdog (1) or not (0).";
+    fence_watchdog_suspended: IntGauge = "quorate_fence_watchdog_suspended", "Whether `site fencing disarm` has suspended this host's watchdog (1) or not (0).";
 
     // -- the API
     admission_open: IntGaugeVec["kind"] = "quorate_admission_open", "Connections, requests and streams that count against this host's limits.";
@@ -247,17 +232,11 @@ mod tests {
 
     /// The rules of `promtool check metrics` that our names could break.
     #[test]
-    fn current_names_follow_the_prometheus_naming_rules() {
+    fn names_follow_the_prometheus_naming_rules() {
         let metrics = Metrics::new().unwrap();
-        for by_status in [&metrics.hosts, &metrics.host_count] {
-            by_status.with_label_values(&["Up"]).set(1);
-        }
+        metrics.hosts.with_label_values(&["Up"]).set(1);
         let text = metrics.text().unwrap();
-        assert!(
-            text.contains("quorate_host_count{status=\"Up\"} 1") && text.contains("quorate_hosts{status=\"Up\"} 1")
-        );
-        let text = without_old_names(&text);
-        assert!(!text.contains("quorate_host_count") && text.contains("quorate_hosts{status=\"Up\"} 1"));
+        assert!(text.contains("quorate_hosts{status=\"Up\"} 1"));
         for line in text.lines().filter(|line| line.starts_with("# TYPE ")) {
             let [.., name, kind] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
             let last = name.rsplit('_').next().unwrap();

@@ -54,11 +54,6 @@ pub fn text(
             let left_ms = deadline.ms_since(now) as f64 - now.ms_since(deadline) as f64;
             let help = "Time until the VM's lease expires; negative after expiry.";
             series.gauge("quorate_vm_lease_remaining_seconds", help, left_ms / 1e3)?;
-            series.gauge(
-                "quorate_vm_lease_remaining_ms",
-                "Old name of quorate_vm_lease_remaining_seconds.",
-                left_ms,
-            )?;
         }
     }
     prometheus::TextEncoder::new().encode_to_string(&scrape.registry.gather())

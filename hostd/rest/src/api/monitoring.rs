@@ -14,13 +14,13 @@ routes! {
 
     /// This host's metrics, in the Prometheus text format.
     GET "/metrics" [Read]
-    metrics(reader, query: Query<ScrapeQuery>) -> Content("text/plain")
-        => text(query, monitoring::host_metrics(&reader)?);
+    metrics(reader, _query: Query<ScrapeQuery>) -> Content("text/plain")
+        => text(monitoring::host_metrics(&reader)?);
 
     /// The metrics of the guests that this host has permits for.
     GET "/metrics/vms" [Read]
-    vms(reader, query: Query<ScrapeQuery>) -> Content("text/plain")
-        => text(query, monitoring::vm_metrics(&reader)?);
+    vms(reader, _query: Query<ScrapeQuery>) -> Content("text/plain")
+        => text(monitoring::vm_metrics(&reader)?);
 
     /// Returns 200 while this host belongs to a site and knows a leader, so that it can serve writes.
     ///
@@ -36,12 +36,12 @@ routes! {
 #[derive(Debug, Clone, Copy, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct ScrapeQuery {
-    /// `false` omits the series that are kept under their old names, which fail `promtool check metrics`.
+    /// Has no effect. Scrape configurations for release 0.4 send it.
     #[serde(default)]
+    #[expect(dead_code, reason = "a query with an undeclared parameter is rejected")]
     old_names: Option<bool>,
 }
 
-fn text(query: ScrapeQuery, text: String) -> impl IntoResponse {
-    let text = if query.old_names == Some(false) { metrics::without_old_names(&text) } else { text };
+fn text(text: String) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, metrics::MEDIA_TYPE)], text)
 }
