@@ -39,10 +39,6 @@ pub enum ServeError {
     Listen { address: SocketAddr, source: io::Error },
 }
 
-/// A request extension on the Unix socket: the process that connected.
-#[derive(Clone, Copy)]
-pub(crate) struct PeerPid(pub(crate) i32);
-
 /// Binds root's socket with mode 0600. A stale file is replaced, which is safe because the caller holds the lock of the
 /// data directory.
 pub fn bind_unix(path: &Path) -> Result<UnixListener, ServeError> {
@@ -64,9 +60,9 @@ pub async fn bind_tcp(address: SocketAddr) -> Result<TcpListener, ServeError> {
 pub async fn local(listener: Listener<UnixListener>, router: Router, cancel: CancellationToken) {
     let idle_timeout = listener.idle_timeout();
     while let Some((socket, credentials)) = cancel.run_until_cancelled(listener.admit()).await {
-        let (peer, pid) = (Peer::Local { uid: credentials.uid() }, credentials.pid().map(PeerPid));
+        let peer = Peer::Local { uid: credentials.uid() };
         let connection = socket.connection();
-        let client = Client { connection: connection.clone(), peer, pid, router: router.clone(), idle_timeout };
+        let client = Client { connection: connection.clone(), peer, router: router.clone(), idle_timeout };
         connection.spawn(client.serve_http1(socket, cancel.clone()));
     }
 }
@@ -88,7 +84,7 @@ pub async fn https(
             let Some((stream, peer)) = Box::pin(handshaker.complete(socket, address)).await else { return };
             let is_host = matches!(peer, Peer::Remote { host: Some(_), .. });
             let idle_timeout = if is_host { connection.keep_for_host(idle_timeout) } else { idle_timeout };
-            let client = Client { connection, peer, pid: None, router, idle_timeout };
+            let client = Client { connection, peer, router, idle_timeout };
             // Boxed, so that a connection has memory only for the stage that it has reached.
             if stream.get_ref().1.alpn_protocol() == Some(HTTP_2) {
                 Box::pin(client.serve_http2(stream, cancel)).await;

@@ -71,7 +71,6 @@ impl Client {
             .connect_timeout(CONNECT_TIMEOUT)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
-            // For `quorate/VERSION`, hostd would replace newer values (ADR 55).
             .user_agent(concat!("quorate-client/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(Error::transport)?;

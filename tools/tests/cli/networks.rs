@@ -6,9 +6,7 @@ use std::net::TcpListener;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Command, Stdio};
 
-use hostd_api::network::SecurityGroupDetails;
 use hostd_api::problem::{Code, Problem};
-use hostd_api::read::Item;
 use nix::sched::{CloneFlags, unshare};
 use serde_json::json;
 
@@ -482,7 +480,7 @@ fn an_older_data_directory_does_not_remove_the_filter_of_a_running_guest_with_tu
 }
 
 #[test]
-fn deny_rules_and_address_sets_are_managed_and_older_clients_keep_them() {
+fn deny_rules_and_address_sets_are_managed() {
     let site = Site::new();
     let host = &site.host;
     host.ok("security-group create web");
@@ -504,16 +502,7 @@ fn deny_rules_and_address_sets_are_managed_and_older_clients_keep_them() {
         assert!(history.contains(sentence), "{history}");
     }
 
-    let curl = |options: &str| {
-        let url = "http://localhost/v1/security-groups/web?client_release=0.3";
-        site.dir.sh(&format!("curl -s --unix-socket n1/run/hostd.sock {options} '{url}'"))
-    };
-    let shown: Item<SecurityGroupDetails> = serde_json::from_str(&curl("")).unwrap();
-    let rules = shown.item.group.rules;
-    assert!(rules.len() == 3 && rules[1].to_string().contains("stands for `deny out tcp 25`"), "{rules:?}");
-    let patch = |body| curl(&format!("-X PATCH -H content-type:application/json -d '{body}'"));
-    assert!(patch(json!({"allow": [rules[1]]})).contains("not-found"));
-    assert!(patch(json!({"revoke": [rules[0]]})).contains("seq"));
+    host.ok("security-group revoke web out any");
     let remaining = "name: web rule: deny out tcp 25 rule: in tcp 22 from set office";
     assert_eq!(words("security-group show web"), remaining);
 

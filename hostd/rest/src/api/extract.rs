@@ -19,10 +19,9 @@ use serde::de::DeserializeOwned;
 use statemachine::Seq;
 use statemachine::state::Permission;
 
-use super::client_release::Release;
+use super::Api;
 use super::csrf::{RequestOrigin, is_signing_out, session_cookie};
 use super::failure::Failure;
-use super::{Api, older_clients};
 use crate::auth::{self, Peer, PresentedCredentials};
 use crate::operations::access::{self, RequestScope, WritePermit};
 use crate::operations::freshness::{CaughtUp, Freshness};
@@ -219,17 +218,12 @@ pub(super) async fn writer_and_body(
     hasher.update(parts.method.as_str().as_bytes()).update(b" ").update(path.as_bytes());
     hasher.update(parts.uri.query().unwrap_or_default().as_bytes()).update(b"\n");
     let flag = parts.extensions.get::<DryRun>().cloned().unwrap_or_default();
-    let older_client = parts.extensions.get::<Release>().map(|client| (*client, parts.clone()));
     let json = read_json(body, max_bytes).await?;
     let body_hash = *hasher.update(&json).finalize().as_bytes();
     // The flag is a field of the body, so that a host that does not support it rejects the write instead of
     // executing it.
     let (dry_run, json) = take_flag(DRY_RUN, json);
     flag.0.store(dry_run, Ordering::Relaxed);
-    if let Some((client, parts)) = older_client {
-        // Boxed, so that other writes do not copy this large future.
-        Box::pin(older_clients::check_write(client, parts, &json, api)).await?;
-    }
     let writer = permit.into_writer(address, key, body_hash, dry_run);
     if let Some(names) = text_header(&parts.headers, EXPECTED_NAMES_HEADER)? {
         Box::pin(writer.check_expected_names(names)).await?;

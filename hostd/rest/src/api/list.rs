@@ -1,18 +1,16 @@
 //! Streams a list as JSON. 20,000 VMs with their user data take hundreds of megabytes, which a host should not buffer
 //! for each client.
 
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
 use hostd_api::Problem;
 use hostd_api::read::List;
 use hostd_node::work_limit::WorkLimit;
 use serde::Serialize;
-use serde_json::{Value, json};
 use statemachine::Seq;
 
 use super::paging::Paging;
@@ -22,25 +20,6 @@ use super::paging_fields::Pageable;
 static PAGE_READS: WorkLimit = WorkLimit::new("reads of list pages", 2, Duration::from_secs(20));
 /// The size of one chunk.
 const PIECE_BYTES: usize = 64 << 10;
-
-type Conversion = Box<dyn Fn(Value) -> Value + Send + Sync>;
-
-/// A response extension with which middleware converts each item without buffering the list.
-#[derive(Clone, Default)]
-pub(super) struct ItemConverter(Arc<OnceLock<Conversion>>);
-
-impl ItemConverter {
-    pub(super) fn set(&self, convert: impl Fn(Value) -> Value + Send + Sync + 'static) {
-        self.0.get_or_init(|| Box::new(convert));
-    }
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum ListItem<T> {
-    Unchanged(T),
-    Converted(Value),
-}
 
 impl<T: Pageable> Paging<T> {
     pub(super) async fn respond(self, list: List<T>) -> Result<Response, Problem> {
@@ -69,14 +48,8 @@ fn streamed<T: Serialize + 'static>(
     total: Option<usize>,
     items: impl Iterator<Item = T> + Send + 'static,
 ) -> Response {
-    let converter = ItemConverter::default();
-    let extension = Extension(converter.clone());
-    let items = items.map(move |item| match converter.0.get() {
-        None => ListItem::Unchanged(item),
-        Some(convert) => ListItem::Converted(convert(json!(item))),
-    });
     let body = Body::from_stream(futures::stream::iter(pieces(applied_seq, total, items)));
-    ([(header::CONTENT_TYPE, "application/json")], extension, body).into_response()
+    ([(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
 fn pieces<T: Serialize>(

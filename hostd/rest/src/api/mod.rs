@@ -13,7 +13,6 @@ mod backup_recovery;
 mod backups;
 mod boot;
 mod checksums;
-mod client_release;
 mod clusters;
 mod console;
 mod content;
@@ -42,7 +41,6 @@ mod luns;
 mod migrations;
 mod monitoring;
 mod networks;
-mod older_clients;
 pub mod openapi;
 mod overwrites;
 mod paging;
@@ -249,12 +247,10 @@ async fn unknown_method() -> Failure {
     problem.action("`GET /v1/openapi.json` lists them all").into()
 }
 
-/// Middleware of all operations: the CSRF check, the conversion for older clients, then the audit of failed writes.
+/// Middleware of all operations: the CSRF check, then the audit of failed writes.
 async fn guard_route(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     match csrf::guard(&mut request) {
-        Ok(()) => {
-            older_clients::serve(request, |request| audit::record_failure(api, request, next)).await.into_response()
-        }
+        Ok(()) => audit::record_failure(api, request, next).await,
         Err(problem) => Failure::from(problem).into_response(),
     }
 }

@@ -15,7 +15,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-use super::PeerPid;
 use super::body::{RequestBody, ResponseBody};
 use crate::auth::Peer;
 
@@ -52,7 +51,6 @@ where
 pub(super) struct Client {
     pub(super) connection: Arc<Connection>,
     pub(super) peer: Peer,
-    pub(super) pid: Option<PeerPid>,
     pub(super) router: Router,
     pub(super) idle_timeout: Duration,
 }
@@ -63,15 +61,12 @@ impl hyper::service::Service<Request<Incoming>> for Client {
     type Future = BoxFuture<'static, Result<Response<ResponseBody>, Infallible>>;
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
-        let Client { connection, peer, pid, router, .. } = self.clone();
+        let Client { connection, peer, router, .. } = self.clone();
         Box::pin(async move {
             let abort = STREAM_ABORT.try_with(CancellationToken::clone).ok();
             let admitted = connection.begin_request(!request.method().is_safe(), abort);
             request.extensions_mut().insert(peer);
             request.extensions_mut().insert(admitted.clone());
-            if let Some(pid) = pid {
-                request.extensions_mut().insert(pid);
-            }
             let request = request.map(|body| Body::new(RequestBody::new(body, admitted.clone())));
             let Ok(response) = router.oneshot(request).await;
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
