@@ -34,8 +34,8 @@ pub enum MachineError {
         "the state in {data_dir} belongs to host {name}, but this is another machine: {why}. A clone must not run \
          the guests of its original. To make it a separate host: `systemctl stop hostd && mv {data_dir} \
          {data_dir}.clone && systemctl start hostd`, then `quorate join TOKEN`. If the original is permanently off, \
-         or this is the original with replaced hardware: `systemctl stop hostd && quorate store adopt && systemctl \
-         start hostd`. Adopt a restored backup only while all other voters are up, or if it is the last copy"
+         or this is the original with replaced hardware: `systemctl stop hostd && quorate host store adopt && \
+         systemctl start hostd`. Adopt a restored backup only while all other voters are up, or if it is the last copy"
     )]
     Another { data_dir: String, name: String, why: String },
     #[error("cannot {operation} {path}: {source}", path = path.display())]

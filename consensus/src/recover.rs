@@ -1,4 +1,4 @@
-//! `quorate recover`: continues a site with one host after it has permanently lost the majority of its voters.
+//! `quorate site recover`: continues a site with one host after it has permanently lost the majority of its voters.
 //!
 //! Raft cannot decide this, so the operator does, and confirms that every other host is powered off or wiped. The
 //! steps:

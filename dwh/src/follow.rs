@@ -51,7 +51,7 @@ pub async fn follow(
     followed.map(|()| writer.history.head())
 }
 
-const RECOVERED: &str = "the site was recovered (`quorate recover` or `quorate site restore`) from an older state than \
+const RECOVERED: &str = "the site was recovered (`quorate site recover` or `quorate site restore`) from an older state than \
                          this warehouse has; specify a new database, and keep this one";
 
 struct Writer<'a> {

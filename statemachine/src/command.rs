@@ -149,9 +149,9 @@ pub enum Command {
     VoterCount {
         voters: u8,
     },
-    /// The first command of a host that continues alone after the loss of the majority (`quorate recover`). An operator
-    /// has confirmed that every other host is powered off or wiped. Those hosts are removed, and their guests count as
-    /// stopped.
+    /// The first command of a host that continues alone after the loss of the majority (`quorate site recover`). An
+    /// operator has confirmed that every other host is powered off or wiped. Those hosts are removed, and their guests
+    /// count as stopped.
     SiteRecover {
         generation: u32,
         ca: Fingerprint,
@@ -560,7 +560,8 @@ pub enum Command {
         user: Account,
         change: UserChange,
     },
-    /// The host is about to suspend its watchdog for the `fencing disarm` at `disarmed_at`, or has resumed it since.
+    /// The host is about to suspend its watchdog for the `site fencing disarm` at `disarmed_at`, or has resumed it
+    /// since.
     ReportWatchdog {
         host: HostId,
         disarmed_at: Seq,

@@ -13,7 +13,7 @@
 //! - [`mod@evolve`]: applies an event to [`state::State`]. Total and infallible, with no validation. Runs on every
 //!   host.
 //! - [`fold`]: the state with the head of the chain; compare-and-append.
-//! - [`scheduler`]: filters, weights, rank sum, and the explanation that `quorate why` prints.
+//! - [`scheduler`]: filters, weights, rank sum, and the explanation that `quorate vm why` prints.
 //! - [`first_boot`]: builds the cloud-init seed from a definition. The VM spec itself is in the crate `guest`.
 //! - [`names`]: naming rules for hosts, VMs and devices.
 //! - [`fencing`]: the evidence that an unreachable host runs no guests, and the obstacles to getting it.

@@ -120,7 +120,7 @@ impl Rehearsal {
             let why = match evacuation::departure(state, vm, known) {
                 EvacuationAction::Stays(why) => why,
                 EvacuationAction::Moves => {
-                    format!("no migration starts; for the reason, run `quorate why {}`", known.name)
+                    format!("no migration starts; for the reason, run `quorate vm why {}`", known.name)
                 }
                 EvacuationAction::Restarts => {
                     rehearsal.shut_down(vm);

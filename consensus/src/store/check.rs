@@ -1,5 +1,5 @@
-//! `quorate store check` verifies a whole data directory. `quorate store rebuild` regenerates what can be derived from
-//! the event segments.
+//! `quorate host store check` verifies a whole data directory. `quorate host store rebuild` regenerates what can be
+//! derived from the event segments.
 //!
 //! A check is read-only: files that would be modified by opening them (redb repairs itself, a torn tail is truncated)
 //! are opened as in-memory copies. The segments are folded from the first event, and the snapshot's state must match

@@ -45,7 +45,7 @@ pub fn collect(config: &Config, watchdog_timeout_ms: Option<u32>) -> Result<Host
     })
 }
 
-/// Exists on a witness. It is part of the identity, so `quorate leave` and `quorate recover` end that role.
+/// Exists on a witness. It is part of the identity, so `quorate leave` and `quorate site recover` end that role.
 pub fn witness_file(config: &Config) -> PathBuf {
     config.identity_dir().join("witness")
 }

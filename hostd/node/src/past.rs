@@ -55,6 +55,6 @@ fn problem(error: HistoryError) -> Problem {
         HistoryError::Ahead { .. } => Problem::new(Code::BadRequest, message),
         HistoryError::Busy => Problem::new(Code::Busy, message),
         HistoryError::ShuttingDown => Problem::new(Code::ShuttingDown, message),
-        _ => Problem::new(Code::Internal, message).action("run `quorate store check` to verify this host's files"),
+        _ => Problem::new(Code::Internal, message).action("run `quorate host store check` to verify this host's files"),
     }
 }

@@ -108,8 +108,8 @@ fn check(host: &Host) -> Vec<Message> {
     alarms.extend(consensus_alarms(&raft));
     if member.node().is_restored() {
         let text = "this host's data directory was copied or restored, so it does not count towards the quorum until it \
-             has caught up; start the other voters, or if their data is lost, run `quorate recover` on the host with the \
-             newest log and join the others again";
+             has caught up; start the other voters, or if their data is lost, run `quorate site recover` on the host \
+             with the newest log and join the others again";
         alarms.push(Message::new("log-restored", [], text));
     }
     alarms.extend(member.certificates().alarms(member.now_ms()));
@@ -209,7 +209,7 @@ fn lost_hosts(fold: &Fold) -> Vec<Message> {
     let disarmed = state.disarmed.values().map(|since| {
         let text = format!(
             "fencing is disarmed since seq {since}: guests of unreachable hosts do not fail over; when the work is \
-             done, run `quorate fencing arm`"
+             done, run `quorate site fencing arm`"
         );
         Message::new("fencing-disarmed", [("seq", since.to_string())], text)
     });

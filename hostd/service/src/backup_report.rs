@@ -18,7 +18,8 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
         if !repository.key_confirmed {
             let text = format!(
                 "the recovery key of repository {name} is not confirmed, and without it no backup can be restored after \
-                 the site is lost; save it (`quorate repository key {name}`), then run `quorate repository confirm {name}`"
+                 the site is lost; save it (`quorate backup repository key {name}`), then run `quorate backup \
+                 repository confirm {name}`"
             );
             alarms.push(Message::new("repository-key-unconfirmed", [named()], text));
         }
@@ -40,7 +41,8 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
             let params = [named(), ("why", why.clone())];
             alarms.push(if repository.maintenance {
                 let text = format!(
-                    "the maintenance of repository {name} failed: {why}; fix the cause, then run `quorate repository verify {name}`"
+                    "the maintenance of repository {name} failed: {why}; fix the cause, then run `quorate backup \
+                     repository verify {name}`"
                 );
                 Message::new("repository-maintenance-failed", params, text)
             } else {

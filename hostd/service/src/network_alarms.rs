@@ -50,7 +50,7 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
     let full_pools = state.mac_pools.iter().filter(|(_, pool)| pool.used(state).len() as u64 >= pool.size());
     let full = full.chain(full_pools.filter_map(|(cluster, _)| state.clusters.get(cluster)).map(|cluster| {
         let text = format!(
-            "the MAC pool of cluster {} has no free address; add a range with `quorate mac-pool set`",
+            "the MAC pool of cluster {} has no free address; add a range with `quorate network mac-pool set`",
             cluster.name
         );
         Message::new("mac-pool-full", [("cluster", cluster.name.clone())], text)

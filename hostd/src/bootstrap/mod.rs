@@ -61,7 +61,7 @@ pub enum BootstrapError {
     Clock { address: String, wrong: WrongTime, there: Option<Timestamp> },
     #[error("invalid response from the site: {why}; nothing was stored; create a new token on a host that you trust")]
     BadAnswer { why: &'static str },
-    #[error("{path} exists: a recovery of this host was started but not completed; run `quorate recover` or `quorate site restore` again", path = path.display())]
+    #[error("{path} exists: a recovery of this host was started but not completed; run `quorate site recover` or `quorate site restore` again", path = path.display())]
     HalfRecovered { path: std::path::PathBuf },
     #[error(transparent)]
     Recover(#[from] consensus::recover::RecoverError),

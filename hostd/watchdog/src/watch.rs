@@ -49,7 +49,7 @@ impl LeaseMonitor {
         let suspension = Suspension::new(&self.run_dir);
         if let Err(error) = suspension.announce_support() {
             let path = suspension.marker();
-            tracing::error!(path = %path.display(), "cannot create the marker's directory, so `fencing disarm` does not prevent a reset: {error}");
+            tracing::error!(path = %path.display(), "cannot create the marker's directory, so `site fencing disarm` does not prevent a reset: {error}");
         }
         tokio::spawn(accept_loop(listener, arm_status, connected_tx));
 

@@ -60,7 +60,7 @@ pub(super) fn switch(context: &Context<'_>, armed: bool) -> Result<Decided, Reje
     }
 }
 
-/// A report names its `fencing disarm`, so that one that was delayed cannot end a later suspension.
+/// A report names its `site fencing disarm`, so that one that was delayed cannot end a later suspension.
 pub(super) fn report_watchdog(
     context: &Context<'_>,
     host: HostId,

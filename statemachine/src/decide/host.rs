@@ -322,7 +322,7 @@ pub(super) fn report_machine(
 
 pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts) -> Result<Decided, Rejection> {
     let host = context.host(report.host)?;
-    // `quorate recover` makes a witness the only host, and an ordinary one.
+    // `quorate site recover` makes a witness the only host, and an ordinary one.
     match (host.is_witness(), facts.capacity == Capacity::WITNESS) {
         (true, true) => {}
         (true, false) if context.state.hosts.len() > 1 => {

@@ -1,4 +1,4 @@
-//! Recovers a site on one host after the permanent loss of a majority of its voters (`quorate recover`).
+//! Recovers a site on one host after the permanent loss of a majority of its voters (`quorate site recover`).
 
 use super::site::FEATURE_LEVEL;
 use super::{Context, Decided, migration, session, validate};

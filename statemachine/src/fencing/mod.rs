@@ -46,7 +46,7 @@ pub(crate) fn disarmed(state: &State) -> Option<String> {
 /// The feature level from which hosts suspend their watchdogs while fencing is disarmed.
 pub(crate) const WATCHDOG_SUSPENSION_LEVEL: u32 = 12;
 
-/// The seq of the `fencing disarm` for which hosts are to suspend their watchdogs now.
+/// The seq of the `site fencing disarm` for which hosts are to suspend their watchdogs now.
 pub fn watchdog_suspension(state: &State) -> Option<Seq> {
     state.disarmed.values().next().copied().filter(|_| state.feature_level() >= WATCHDOG_SUSPENSION_LEVEL)
 }
@@ -204,7 +204,7 @@ pub fn outlook(state: &State, id: HostId) -> String {
 fn general_outlook(state: &State, id: HostId) -> String {
     let Some(host) = state.hosts.get(&id) else { return String::new() };
     let verified = verified_devices(state, id);
-    // Disarmed fencing comes first: with a verified device, `fencing arm` alone recovers the guests.
+    // Disarmed fencing comes first: with a verified device, `site fencing arm` alone recovers the guests.
     let obstacle = match (disarmed(state), lease_obstacle(state, id)) {
         (Some(first), Some(second)) if verified.is_empty() && first != second => Some(format!("{first}; {second}")),
         (first, second) => first.or(second),

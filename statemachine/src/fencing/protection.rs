@@ -72,7 +72,7 @@ impl fmt::Display for ProtectionGap {
                 f.write_str("no other host reaches its storage; see `quorate storage list`")
             }
             ProtectionGap::NoQuorum { host } => f.write_str(&reasons::quorum_needs_host(&host)),
-            ProtectionGap::Disarmed => f.write_str("fencing is disarmed; run `quorate fencing arm`"),
+            ProtectionGap::Disarmed => f.write_str("fencing is disarmed; run `quorate site fencing arm`"),
             ProtectionGap::WatchdogSuspended { host } => f.write_str(&reasons::watchdog_not_resumed(&host)),
             ProtectionGap::NoFencing { host, why } => f.write_str(&reasons::host_not_fenceable(&host, &why)),
         }
@@ -284,7 +284,7 @@ impl<'a> Protection<'a> {
     }
 }
 
-/// The start of the alarm for [`super::enforcing_hosts`]. `quorate fencing disarm` waits until that alarm is gone.
+/// The start of the alarm for [`super::enforcing_hosts`]. `quorate site fencing disarm` waits until that alarm is gone.
 pub const WATCHDOG_ALARM_PREFIX: &str = "fencing is disarmed, but the watchdog can still reset";
 
 /// What a site with this single voter cannot survive, and the next step.

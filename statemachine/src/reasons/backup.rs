@@ -42,7 +42,7 @@ reasons! {
     CHECKPOINT_UNAVAILABLE = "its checkpoint was deleted, or a storage domain is not active";
     CLAIM_UNPUBLISHED = "its claim is not in the repository yet";
     claimed_by_other_site(site: Word, vm: Word) =
-        "site {site} has the claim to run it; stop it and run `quorate standby add {vm}`";
+        "site {site} has the claim to run it; stop it and run `quorate standby create {vm}`";
     CLAIMS_UNREAD = "hosts that have booted start it only after the claims are read";
     COPY_JOB_CYCLE = "it is this repository, or gets its backups from it; choose another one";
     disk_unmanaged(path: Text, vm: Word) = "{path} is not on a storage domain; run `quorate disk adopt {vm}`";
@@ -56,16 +56,16 @@ reasons! {
     DRILL_TIMEOUT_OUT_OF_RANGE = "must be between 1 second and 2 hours";
     DRILL_VM_DELETED = "the VM was deleted";
     FAILOVER_AFTER_FAILED_UPDATE =
-        "its last update has failed, so it would stop there and not start here; fix what `quorate standby status` \
-         shows, and retry the update with `quorate standby add`";
+        "its last update has failed, so it would stop there and not start here; fix what `quorate standby list` \
+         shows, and retry the update with `quorate standby create`";
     FAILOVER_IN_PROGRESS = "its planned failover has not ended; wait, or run `quorate standby cancel`";
     GUEST_STOPPED = "the guest stopped";
     guest_stopped_with_cause(why: Cause) = "the guest stopped: {why}";
-    HANDOVER_DECLINED = "the other site did not hand it over; see `quorate standby status` there";
+    HANDOVER_DECLINED = "the other site did not hand it over; see `quorate standby list` there";
     handover_failed(why: Cause) = "its handover to another site failed: {why}";
     HANDOVER_IN_PROGRESS = "this site is handing it over; to keep it, run `quorate standby cancel`";
     host_claims_unread(repository: Word) =
-        "the failover claims in repository {repository} were not read since it booted; see `quorate standby status`";
+        "the failover claims in repository {repository} were not read since it booted; see `quorate standby list`";
     INTERVAL_OUT_OF_RANGE = "must be between 5 minutes and a year";
     JOB_ENDED = "the job has ended";
     LAST_BACKUP_WITHOUT_RESULT = "its last backup has no result";
@@ -89,13 +89,13 @@ reasons! {
     NO_LIVE_RESTORE = "it has no unfinished live restore";
     NO_LOST_DISK_IN_BACKUP = "it has lost none of the disks in this backup; see `quorate backup status`";
     NO_SITE_BACKUP_REPOSITORY =
-        "no repository gets it; create one, or run `quorate repository set NAME --site-backup true`";
+        "no repository gets it; create one, or run `quorate backup repository set NAME --site-backup true`";
     OWNED_BY_DRILL = "it belongs to a restore drill";
     READER_DRILL = "a restore drill";
     READER_LIVE_RESTORE = "a live restore";
     recovery_key_unconfirmed(repository: Word) =
-        "it has backups, and this site may have the only copy of its recovery key; save the key (`quorate repository \
-         key {repository}`) and confirm it";
+        "it has backups, and this site may have the only copy of its recovery key; save the key (`quorate backup \
+         repository key {repository}`) and confirm it";
     REPOSITORY_APPEND_ONLY =
         "it is append-only; run `quorate backup repository maintain` on a machine with credentials that can delete";
     REPOSITORY_CHECK_HOST_DOWN = "only hosts that are up can be checked";
@@ -119,7 +119,7 @@ reasons! {
         "a copy job reads it; run `quorate backup repository set {target} --copy-from none`";
     repository_used_by_job(job: Word) = "job {job} restores from it; run `quorate job wait {job}`";
     repository_used_by_schedule(schedule: Word) = "a schedule uses it; run `quorate backup schedule delete {schedule}`";
-    REPOSITORY_USED_BY_STANDBY = "VMs are replicated through it; see `quorate standby status`";
+    REPOSITORY_USED_BY_STANDBY = "VMs are replicated through it; see `quorate standby list`";
     repository_used_by_task(task: Word) =
         "backup task {task} uses it; run `quorate backup wait {task}` or `quorate backup cancel {task}`";
     restore_cluster_missing(cluster: Word) = "the site has no cluster {cluster}, so the VM is in the default cluster";
@@ -159,7 +159,7 @@ reasons! {
     STANDBY_AWAITS_FAILOVER = "no site runs it until it fails over to this one";
     STANDBY_AWAITS_HANDOVER = "waiting for the other site to stop it and back it up";
     STANDBY_AWAITS_SHUTDOWN = "waiting for the guest to shut down";
-    STANDBY_COPY_INCOMPLETE = "this site has no complete copy of it yet; see `quorate standby status`";
+    STANDBY_COPY_INCOMPLETE = "this site has no complete copy of it yet; see `quorate standby list`";
     standby_disk_excluded(disk: Word) =
         "its disk {disk} is shareable, read-only or excluded, and so not in its backups; detach it";
     standby_disk_id_conflict(vm: Word) =
@@ -169,7 +169,7 @@ reasons! {
     STANDBY_MAKING_LAST_BACKUP = "making the last backup";
     STANDBY_NAME_TAKEN = "this site has another VM of that name; rename one of them";
     STANDBY_NEEDS_DELETE = "it is a standby VM, which could then run on two sites; remove it with `quorate vm delete`";
-    STANDBY_ON_OWN_SITE = "it belongs to this site; run `quorate standby add` on the second site";
+    STANDBY_ON_OWN_SITE = "it belongs to this site; run `quorate standby create` on the second site";
     standby_other_repository(repository: Word) =
         "it is replicated through repository {repository}, and can use only one";
     STANDBY_POOL_VM = "the VMs of a pool cannot be replicated";
@@ -193,6 +193,6 @@ reasons! {
     VM_IN_DRILL = "it belongs to a restore drill, and can only be stopped";
     VM_IS_STANDBY = "it is a standby copy of another site's VM; change it there, or run `quorate standby failover`";
     vm_lost_disks(vm: Word) = "it has lost disks; run `quorate storage import`, or `quorate backup restore-lost {vm}`";
-    VM_NOT_REPLICATED = "it is not replicated; see `quorate standby status`";
+    VM_NOT_REPLICATED = "it is not replicated; see `quorate standby list`";
     vm_selected_and_excluded(vm: Word) = "{vm} is both selected and excluded";
 }

@@ -64,7 +64,7 @@ reasons! {
     fence_test_passed(device: Word) = "{device} passed its last test";
     fence_test_pending(device: Word) = "{device} has not passed a test yet";
     fence_test_reported_off(device: Word) = "{device} failed a test by reporting the running host as off";
-    fencing_disarmed(seq: Word) = "fencing is disarmed since seq {seq}; enable it with `quorate fencing arm`";
+    fencing_disarmed(seq: Word) = "fencing is disarmed since seq {seq}; enable it with `quorate site fencing arm`";
     FENCING_EVIDENCE_UNSUPPORTED = "the leader cannot establish this kind of fencing evidence";
     generation_stale(current: Word, requested: Word) =
         "the site is at generation {current}, which does not precede {requested}";
@@ -166,7 +166,7 @@ reasons! {
          site";
     VOTER_RECEIVES_NO_LOG = "it receives no log entries, so the loss of another voter may cost the site its quorum";
     watchdog_not_resumed(host: Word) =
-        "host {host} has not resumed its watchdog yet, which takes 12 s after `quorate fencing arm`";
+        "host {host} has not resumed its watchdog yet, which takes 12 s after `quorate site fencing arm`";
     WATCHDOG_SUSPENDED = "its watchdog is suspended since fencing was disarmed";
     WITNESS_CANNOT_BECOME_HOST = "a witness cannot become a host; delete it and join it again";
     witness_exists(host: Word) =

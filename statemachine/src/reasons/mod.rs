@@ -28,6 +28,7 @@ macro_rules! reasons {
 
 mod backup;
 mod ceph;
+mod earlier_wordings;
 mod encryption;
 mod host;
 mod host_device;
@@ -83,6 +84,12 @@ struct Definition {
 }
 
 impl Definition {
+    /// The current template, and then the earlier ones.
+    fn templates(&self) -> impl Iterator<Item = &'static str> {
+        let earlier = earlier_wordings::EARLIER_WORDINGS.iter().filter(|(name, _)| *name == self.name);
+        std::iter::once(self.template).chain(earlier.map(|(_, template)| *template))
+    }
+
     fn code(&self) -> String {
         self.name.to_ascii_lowercase().replace('_', "-")
     }

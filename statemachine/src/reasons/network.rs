@@ -111,7 +111,8 @@ reasons! {
     lan_subnet_reserved(subnet: Word, range: Word) =
         "{subnet} overlaps the reserved range {range}; specify the subnet of the LAN";
     mac_pool_exhausted(count: Word) =
-        "it has no mac=, and all {count} addresses of the MAC pool are in use; add a range with `quorate mac-pool set`";
+        "it has no mac=, and all {count} addresses of the MAC pool are in use; add a range with `quorate network \
+         mac-pool set`";
     mac_range_has_zero(range: Word) = "{range} has the zero address; choose another";
     mac_range_not_unicast(range: Word) =
         "{range} contains addresses that no NIC can have; start both ends with the same even byte, such as 56";
@@ -147,8 +148,8 @@ reasons! {
         "a change interrupts its network; first run `quorate host maintenance {host} --wait`";
     NETWORK_CHANGE_NOT_CONFIRMABLE = "its network change does not await a confirmation";
     NETWORK_CHANGE_STORAGE_BUSY =
-        "it is still the SPM or runs a storage job; try again when `quorate spm` and `quorate job list` no longer name \
-         it";
+        "it is still the SPM or runs a storage job; try again when `quorate storage spm` and `quorate job list` no \
+         longer name it";
     network_failed(network: Word, why: Cause) = "network {network} failed: {why}";
     network_has_active_guests(settings: Reason, vms: Text) =
         "{settings} cannot change under running or suspended guests; first stop {vms}";
@@ -226,7 +227,7 @@ reasons! {
     range_of_network(first: Word, last: Word, network: Word) = "{first}-{last} of network {network}";
     range_reversed(range: Word, first: Word, last: Word) = "{range} is reversed; write {first}-{last}";
     REMOVE_GROUP_FROM_NICS = "take it from their NICs with `quorate vm nic`";
-    REPLACE_MAC_RANGE = ", or replace its range with `quorate mac-pool set`";
+    REPLACE_MAC_RANGE = ", or replace its range with `quorate network mac-pool set`";
     REPORT_TOO_MANY_FILES = "the report lists too many files";
     required_network_missing(network: Word) = "it lacks the required network {network}";
     route_families_differ(to: Word, via: Word) = "{to} and {via} are of different families";

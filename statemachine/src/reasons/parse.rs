@@ -16,7 +16,8 @@ const SEARCHES_MAX: usize = 96;
 
 /// The most specific template is first. The fixed start counts most, because no parameter can alter it.
 static TEMPLATES: LazyLock<Vec<Template>> = LazyLock::new(|| {
-    let mut templates: Vec<_> = definitions().map(Template::new).collect();
+    let mut templates: Vec<_> =
+        definitions().flat_map(|it| it.templates().map(move |template| Template::new(it, template))).collect();
     templates
         .sort_by_key(|it| Reverse((it.prefix.len(), it.placeholders.iter().map(|it| it.suffix.len()).sum::<usize>())));
     templates
@@ -36,8 +37,8 @@ struct Placeholder {
 }
 
 impl Template {
-    fn new(definition: &'static Definition) -> Template {
-        let mut parts = definition.template.split('{');
+    fn new(definition: &'static Definition, template: &'static str) -> Template {
+        let mut parts = template.split('{');
         let prefix = parts.next().unwrap_or_default();
         let placeholders = parts.filter_map(|part| {
             let (name, suffix) = part.split_once('}')?;

@@ -132,7 +132,7 @@ reasons! {
     too_many_role_assignments(max: Word) =
         "the limit of {max} role assignments is reached; grant roles to groups, or on clusters";
     too_many_tags(max: Word) = "a VM can have at most {max}";
-    too_many_tokens(max: Word) = "the limit of {max} valid tokens is reached; revoke some with `quorate token revoke`";
+    too_many_tokens(max: Word) = "the limit of {max} valid tokens is reached; revoke some with `quorate token delete`";
     too_many_users(max: Word) = "a site can have at most {max} users; delete one with `quorate user delete NAME`";
     too_many_webhooks(max: Word) = "a site can have at most {max} webhooks";
     TOTP_ALREADY_ENABLED = "two-factor authentication is already enabled; disable it first";
@@ -145,7 +145,7 @@ reasons! {
     TRAILING_SPACE = "it ends with a space";
     trim_beyond_log(seq: Word, batch: Word) = "events up to {seq} cannot be trimmed by batch {batch}";
     TTL_OUT_OF_RANGE = "must be between 1 millisecond and 10 years";
-    user_disabled(user: Text) = "the user is disabled; enable it with `quorate user set {user} --enable`";
+    user_disabled(user: Text) = "the user is disabled; enable it with `quorate user set {user} --enabled true`";
     USER_NOT_SIGNED_IN = "the user is not signed in";
     USER_TOKEN_PURPOSE = "create a user token with `quorate user token NAME`";
     user_too_many_groups(max: Word) = "a user can be in at most {max} groups";

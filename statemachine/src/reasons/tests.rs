@@ -8,8 +8,8 @@ fn codes(text: &str) -> Vec<String> {
 
 /// Fills each template, with `user_text` for its `Text` parameters, and parses the result.
 fn assert_round_trips(user_text: &str) {
-    for definition in definitions() {
-        let mut text = definition.template.to_owned();
+    for (definition, template) in definitions().flat_map(|it| it.templates().map(move |template| (it, template))) {
+        let mut text = template.to_owned();
         let mut expected = BTreeMap::from([("why.code".to_owned(), definition.code())]);
         for (name, kind) in definition.parameters {
             let value = match kind {
@@ -31,6 +31,14 @@ fn assert_round_trips(user_text: &str) {
 #[test]
 fn every_reason_is_recovered_from_its_text() {
     assert_round_trips("웹 서버");
+}
+
+#[test]
+fn an_earlier_wording_keeps_its_code() {
+    for (name, _) in earlier_wordings::EARLIER_WORDINGS {
+        assert!(definitions().any(|it| it.name == *name), "{name}");
+    }
+    assert_eq!(codes("it is not replicated; see `quorate standby status`"), ["vm-not-replicated"]);
 }
 
 #[test]

@@ -252,7 +252,7 @@ maps! {
     /// The entries of users in their directories. Level 12.
     DirectoryEntry: directory_entries as "directory_entry", Account => DirectoryEntry
         [cascade User, cascade Directory(|name, _| name.directory())];
-    /// Hosts whose watchdog may be suspended, with the seq of the `fencing disarm`. Level 12.
+    /// Hosts whose watchdog may be suspended, with the seq of the `site fencing disarm`. Level 12.
     SuspendedWatchdog: suspended_watchdogs as "suspended_watchdog", HostId => Seq [cascade Host];
     /// The filters of the LDAP directories that have any. Level 12.
     DirectoryFilters: directory_filters as "directory_filters", String => super::LdapFilters

@@ -173,7 +173,7 @@ impl State {
     }
 
     /// Whether the restrictions of a witness apply (docs/adr/0062-a-witness-can-only-vote.md). They end when
-    /// `quorate recover` has made it the only host.
+    /// `quorate site recover` has made it the only host.
     pub fn is_vote_only(&self, host: HostId) -> bool {
         self.is_witness(host) && self.hosts.len() > 1
     }

@@ -371,7 +371,7 @@ fn a_repository_stays_while_it_is_used_or_holds_the_only_copy_of_its_key() {
     start(&mut site, db);
     assert!(remove(&mut site).unwrap_err().to_string().contains("quorate backup wait"));
     finish_all(&mut site, false);
-    assert!(remove(&mut site).unwrap_err().to_string().contains("quorate repository key vault"));
+    assert!(remove(&mut site).unwrap_err().to_string().contains("quorate backup repository key vault"));
     let change = statemachine::command::RepositoryChange { key: Some(Default::default()), ..Default::default() };
     site.set_up(BackupCommand::RepositoryChange { name: name(), change }.into());
     remove(&mut site).unwrap();

@@ -105,7 +105,7 @@ fn manual_fencing_is_required_where_lease_expiry_is_no_evidence() {
         ("clock may stop", |cluster, host| {
             change(cluster, host, |facts| facts.clock_runs_while_stopped = false);
         }),
-        ("quorate fencing arm", |cluster, _| {
+        ("quorate site fencing arm", |cluster, _| {
             cluster.root(Command::FencingSwitch { armed: false }).expect("an operator may disarm fencing");
         }),
         ("suggests a network failure", |cluster, _| {

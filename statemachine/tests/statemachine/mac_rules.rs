@@ -100,7 +100,7 @@ fn a_pool_of_an_earlier_release_assigns_its_reserved_addresses_last() {
     let reserved = MacRange { first: floating_mac([0; 4].into()), last: floating_mac([255; 4].into()) };
     cluster.fold.state.mac_pools.update(&id, |pool| pool.ranges.insert(0, reserved));
     cluster.create_vm("a", vec![nic("lan", None)]).unwrap();
-    assert_rejected(cluster.create_vm("b", vec![nic("lan", None)]), "`quorate mac-pool set`");
+    assert_rejected(cluster.create_vm("b", vec![nic("lan", None)]), "`quorate network mac-pool set`");
     cluster.create_vm("b", vec![bridged()]).unwrap();
     assert_eq!([mac(&cluster, "a"), mac(&cluster, "b")], [range(1, 1).first, reserved.first]);
 }

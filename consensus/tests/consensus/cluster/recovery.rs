@@ -1,4 +1,4 @@
-//! Tests of `quorate recover`, which continues with one host after the quorum is permanently lost.
+//! Tests of `quorate site recover`, which continues with one host after the quorum is permanently lost.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `quorate store check` and `rebuild`: damage is reported, a check is read-only, and a state is rebuilt from its
+//! `quorate host store check` and `rebuild`: damage is reported, a check is read-only, and a state is rebuilt from its
 //! events.
 
 use std::path::{Path, PathBuf};

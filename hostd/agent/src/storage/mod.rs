@@ -347,7 +347,7 @@ impl Storage {
         for vm in lease_grace::waiting_for_spm(state).map(|vm| vm.name.clone()) {
             let text = format!(
                 "VM {vm} starts once an SPM has revoked the lease of its previous host; bring the SPM back or fence \
-                 it, see `quorate spm`"
+                 it, see `quorate storage spm`"
             );
             alarms.push(Message::new("vm-waits-for-spm", [("vm", vm)], text));
         }

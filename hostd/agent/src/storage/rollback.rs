@@ -26,7 +26,7 @@ pub(super) enum RollbackCheck {
 fn message(generation: u64) -> String {
     format!(
         "its metadata is newer than this site's log (generation {generation}), as after restoring the state directory; \
-         run `quorate storage remove NAME --force` for each such domain, then `quorate storage import`"
+         run `quorate storage delete NAME --force` for each such domain, then `quorate storage import`"
     )
 }
 

@@ -134,7 +134,7 @@ impl<'a> Renderer<'a> {
             "root@host" => "root on {@host:id}",
             "duty@host" => "the leader {@host:id}",
             "host" => "host {@host:id}",
-            // Notes are optional and not unique, and `quorate token revoke` takes the number.
+            // Notes are optional and not unique, and `quorate token delete` takes the number.
             "token" => "token {id}[ ({@token:id})]",
             "joiner" => "a joining host",
             "anonymous" => "an anonymous client",

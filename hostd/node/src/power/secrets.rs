@@ -338,11 +338,11 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
             else {
                 return Err(format!("host {from} has no such order as of seq {}", fold.head.seq));
             };
-            // An order can wait for a crash dump for many minutes. The leader repeats it after `fencing arm`.
+            // An order can wait for a crash dump for many minutes. The leader repeats it after `site fencing arm`.
             let is_automatic_off = known.action == statemachine::state::PowerAction::Off && !known.asked;
             if is_automatic_off && !fold.state.disarmed.is_empty() {
                 return Err(
-                    "fencing was disarmed after the power-off was ordered; run `quorate fencing arm`".to_owned()
+                    "fencing was disarmed after the power-off was ordered; run `quorate site fencing arm`".to_owned()
                 );
             }
             // The proxy gets only the devices that the order may use, so an unverified one cannot report success.

@@ -24,7 +24,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// fence as soon as it has the report, so a reset that is due must happen first.
 const RESUME_DELAY: Duration = Duration::from_secs(TIMEOUT.as_secs() + 2);
 
-/// Each seq is that of the `fencing disarm` to which the suspension belongs.
+/// Each seq is that of the `site fencing disarm` to which the suspension belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SuspensionAction {
     Enforce,

@@ -27,7 +27,7 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
         if let Some(why) = state.claim_error(name) {
             let text = format!(
                 "the failover claims in repository {name} cannot be exchanged, so this site would not notice a \
-                 failover: {why}; see `quorate standby status`"
+                 failover: {why}; see `quorate standby list`"
             );
             raise("claims-failed", why, text);
         }
@@ -37,7 +37,7 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
     if let count @ 1.. = names.len() {
         let vms = names[..count.min(NAMES_SHOWN)].join(", ") + if count > NAMES_SHOWN { ", ..." } else { "" };
         let text = format!(
-            "standby VMs have missed their recovery point objective ({count}: {vms}); see `quorate standby status`"
+            "standby VMs have missed their recovery point objective ({count}: {vms}); see `quorate standby list`"
         );
         alarms.push(Message::new("standbys-overdue", [("count", count.to_string()), ("vms", vms)], text));
     }

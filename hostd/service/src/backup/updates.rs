@@ -117,9 +117,9 @@ async fn update(
     };
     let has_target = replica.settings.cluster.is_some_and(|it| fold.state.clusters.contains(&it));
     if !has_target && !fold.state.vms.contains(&vm) && !has_implied_cluster(&fold.state, &manifest.definition) {
-        return Err(
-            "this site lacks the VM's cluster or project; choose a cluster with `quorate standby add --cluster`".into(),
-        );
+        return Err("this site lacks the VM's cluster or project; choose a cluster with `quorate standby create \
+             --cluster`"
+            .into());
     }
     let is_encrypted = manifest.definition[ENCRYPTED_KEY] == true;
     let was_running = manifest.label.consistency != "stopped" && manifest.definition[WAS_DOWN_KEY] != true;

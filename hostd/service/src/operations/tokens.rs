@@ -42,7 +42,7 @@ async fn issue(writer: &Writer, command: impl FnOnce([u8; 32]) -> Command) -> Re
             format!("this request already created token {id}, whose text was returned then and is not stored");
         let problem = Problem::new(Code::Retry, message);
         return Err(Problem { status: 409, ..problem }
-            .action(format!("if it was lost, run `quorate token revoke {id}` and retry with a new idempotency key")));
+            .action(format!("if it was lost, run `quorate token delete {id}` and retry with a new idempotency key")));
     };
     let expires = time::of_ms(token.expires_ms);
     let text = text_of(&fold, member.own(), token.purpose, secret)?;

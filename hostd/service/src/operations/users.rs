@@ -53,7 +53,8 @@ pub async fn set_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<W
     writer.write(Command::UserSet { user, change }).await
 }
 
-/// A change creates its user, so a mistyped `--disable` would succeed and leave the intended user enabled.
+/// A change creates its user, so a mistyped name with `--enabled false` would succeed and leave the intended user
+/// enabled.
 fn check_not_mistyped(state: &State, typed: &str, user: &Account, change: &UserChange) -> Result<(), Problem> {
     let has_role = || !Roles::of(state, user, &User::default()).is_empty();
     if state.users.get(user).is_some() || has_role() {

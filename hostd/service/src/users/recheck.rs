@@ -78,7 +78,7 @@ async fn check(member: Arc<Member>, name: String, directory: Arc<Directory>) -> 
             directory = name,
             missing = results.len(),
             "a directory shows none of the checked users, so they keep their access; check its base DN and the \
-             permissions of its search account, or disable deleted users with `quorate user set NAME --disable`"
+             permissions of its search account, or disable deleted users with `quorate user set NAME --enabled false`"
         );
         return Err("it shows none of the checked users".to_owned());
     }

@@ -26,7 +26,7 @@ pub(super) fn of_user(state: &State, directory: &str, lookup: UserLookup) -> Res
     let checks = [
         (!matches_filter, "the entry does not match the user filter; see `quorate directory list`"),
         (is_disabled, "the account is disabled or expired in the directory"),
-        (user.disabled, "the user is disabled in this site; see `quorate user set --enable`"),
+        (user.disabled, "the user is disabled in this site; see `quorate user set --enabled true`"),
         (is_other_person, "another person signed in with this name before; see `quorate user delete`"),
         (roles.is_empty(), "neither the user nor any of their groups has a role; see `quorate role grant`"),
     ];

@@ -106,7 +106,7 @@ pub(crate) fn new_recovery_codes(user: &Account) -> (Vec<SecretText>, Vec<Sealed
     (0..Totp::RECOVERY_CODES).map(new_code).unzip()
 }
 
-/// Needs no key, so recovery codes still work if `quorate recover` has lost the key of the secrets.
+/// Needs no key, so recovery codes still work if `quorate site recover` has lost the key of the secrets.
 fn recovery_hash(user: &Account, code: &[u8]) -> Sealed {
     Sealed(blake3::derive_key(RECOVERY_CODE_CONTEXT, &[code, user.as_str().as_bytes()].concat()).to_vec())
 }

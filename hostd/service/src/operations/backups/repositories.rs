@@ -118,10 +118,10 @@ async fn check_location(access: &Access, location: &RepositoryLocation, is_new: 
     match (exists, is_new) {
         (true, true) => Err(Problem::new(Code::BadRequest, format!("{location} already has a repository"))
             .about("location")
-            .action("use `quorate repository import` with its recovery key, or choose an empty location")),
+            .action("use `quorate backup repository import` with its recovery key, or choose an empty location")),
         (false, false) => Err(Problem::new(Code::BadRequest, format!("{location} has no repository"))
             .about("location")
-            .action("check the location and that it is mounted, or use `quorate repository create`")),
+            .action("check the location and that it is mounted, or use `quorate backup repository create`")),
         (true, false) => check_key(access).await,
         (false, true) => Ok(()),
     }

@@ -55,7 +55,7 @@ async fn replicated(
     writer.require_site_admin()?;
     let views = StandbyView::all(&writer.current_fold().await?.state, writer.host.member.now_ms());
     let known: Vec<_> = views.iter().map(|it| (it.id, it.name.clone(), is_in_all(it))).collect();
-    select(selection, &known, "is replicated; see `quorate standby status`")
+    select(selection, &known, "is replicated; see `quorate standby list`")
 }
 
 /// The settings of a request, and the claims in its repository.

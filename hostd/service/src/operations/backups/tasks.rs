@@ -96,8 +96,10 @@ pub(super) async fn only_repository(writer: &Writer) -> Result<String, Problem> 
         [only] => Ok(only.to_owned()),
         [] if filter.roles.is_some() => Err(Problem::new(Code::BadRequest, "the project has no backup repository")
             .action("ask an administrator to add one with `quorate project set --repository`")),
-        [] => Err(Problem::new(Code::BadRequest, "the site has no backup repository")
-            .action("run `quorate repository create`, or `quorate repository import` for that of another site")),
+        [] => Err(Problem::new(Code::BadRequest, "the site has no backup repository").action(
+            "run `quorate backup repository create`, or `quorate backup repository import` for that of another \
+             site",
+        )),
         ref several => Err(Problem::new(Code::BadRequest, "the site has several backup repositories")
             .action(format!("choose one of {} with --repository", several.join(", ")))),
     }
@@ -131,7 +133,7 @@ async fn maintain(writer: &Writer, repository: &str, maintenance: Maintenance) -
         let why = format!("this site does not maintain repository {name}, and only one site may verify or prune it");
         let action = match fold.state.is_append_only(&name) {
             true => "run `quorate backup repository maintain` on the machine that does".to_owned(),
-            false => format!("if no other site does, run `quorate repository set {name} --maintenance true`"),
+            false => format!("if no other site does, run `quorate backup repository set {name} --maintenance true`"),
         };
         return Err(Problem::new(Code::BadRequest, why).action(action));
     }

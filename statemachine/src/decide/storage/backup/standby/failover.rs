@@ -15,7 +15,10 @@ use crate::ids::{Seq, SiteId, VmId};
 use crate::reasons;
 use crate::state::{Desired, RunStrategy, StopMode};
 
-const DECLINED: &str = reasons::HANDOVER_DECLINED;
+/// Compares the code, because the stored text may have an earlier wording.
+fn is_declined(why: &str) -> bool {
+    reasons::params(why).get("why.code").is_some_and(|code| code == "handover-declined")
+}
 
 pub(super) fn request(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     let (replica, own) = (existing(draft, vm)?, draft.state.site_id());
@@ -27,7 +30,7 @@ pub(super) fn request(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
         _ if replica.has_unused_handover(own) => None,
         _ if replica.claim.site == own || replica.has_ended => Some(reasons::NO_HANDOVER_SITE),
         _ if !draft.state.has_copy_of(vm) => Some(reasons::STANDBY_COPY_INCOMPLETE),
-        _ => replica.error.as_ref().filter(|why| *why != DECLINED).and(Some(reasons::FAILOVER_AFTER_FAILED_UPDATE)),
+        _ => replica.error.as_ref().filter(|why| !is_declined(why)).and(Some(reasons::FAILOVER_AFTER_FAILED_UPDATE)),
     };
     why.map_or(Ok(()), |why| Err(reject(&draft.state, vm, why)))?;
     save(draft, vm, Replica { role: ReplicaRole::TakingOver, error: None, ..replica });
@@ -160,7 +163,7 @@ fn lose_claim(draft: &mut Draft<'_>, id: VmId, replica: &mut Replica) -> RuleRes
             replica.error = None;
             record(draft, id, replica, FailoverKind::Superseded);
         }
-        ReplicaRole::TakingOver => replica.error = Some(DECLINED.to_owned()),
+        ReplicaRole::TakingOver => replica.error = Some(reasons::HANDOVER_DECLINED.to_owned()),
         ReplicaRole::Standby => {}
     }
     Ok(())
