@@ -38,9 +38,6 @@ fn main() -> ExitCode {
         output::hide_internals();
     }
     let format = cli.output;
-    if syntax::ignores_timeout(&matches) {
-        output::advise(format, "--timeout has no effect without --wait");
-    }
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return Failure::Local(format!("cannot start the async runtime: {error}")).report(format),

@@ -1,4 +1,4 @@
-//! `--wait`: polls until an operation completes, with a spinner on a terminal.
+//! Polls until an operation completes, with a spinner on a terminal.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use hostd_client::client::ClientError;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
-use crate::args::{Format, Wait};
+use crate::args::Format;
 use crate::exit::Failure;
 use crate::output;
 
@@ -28,14 +28,19 @@ pub enum PollResult<T> {
 }
 
 /// Polls until done or timed out. Transient errors, such as a host restart or a leader change, are retried.
-pub async fn until<T, F>(format: Format, wait: Wait, what: &str, poll: impl FnMut() -> F) -> Result<T, Failure>
+pub async fn until<T, F>(
+    format: Format,
+    timeout: Option<Duration>,
+    what: &str,
+    poll: impl FnMut() -> F,
+) -> Result<T, Failure>
 where
     F: Future<Output = Result<PollResult<T>, ClientError>>,
 {
-    poll_loop(&output::progress(format, spinner(what)), what, Some(wait.timeout), true, poll).await
+    poll_loop(&output::progress(format, spinner(what)), what, timeout, true, poll).await
 }
 
-/// Polls an operation that may have no timeout, so every error ends the wait. The status is the message of `bar`.
+/// Polls a job or a task. Every error ends the wait. The status is the message of `bar`.
 pub async fn until_ended<T, F>(
     bar: &ProgressBar,
     what: &str,
@@ -120,14 +125,14 @@ mod tests {
 
     use super::*;
 
-    fn wait_for_ms(milliseconds: u64) -> Wait {
-        Wait { wait: true, timeout: Duration::from_millis(milliseconds) }
+    fn timeout_ms(milliseconds: u64) -> Option<Duration> {
+        Some(Duration::from_millis(milliseconds))
     }
 
     #[tokio::test]
     async fn polls_until_done() {
         let polls = Cell::new(0);
-        let found = until(Format::Table, wait_for_ms(60_000), "web1", || async {
+        let found = until(Format::Table, timeout_ms(60_000), "web1", || async {
             polls.set(polls.get() + 1);
             Ok(if polls.get() == 2 { PollResult::Done("Up") } else { PollResult::Pending("PoweringUp".into()) })
         });
@@ -137,7 +142,7 @@ mod tests {
 
     #[tokio::test]
     async fn timeout_has_its_own_exit_code_and_the_last_status() {
-        let late = until::<(), _>(Format::Table, wait_for_ms(1_000), "vm web1", || async {
+        let late = until::<(), _>(Format::Table, timeout_ms(1_000), "vm web1", || async {
             Ok(PollResult::Pending("PoweringUp".into()))
         });
         let failure = late.await.unwrap_err();
@@ -147,7 +152,7 @@ mod tests {
 
     #[tokio::test]
     async fn permanent_failure_ends_the_wait() {
-        let never = until::<(), _>(Format::Table, wait_for_ms(60_000), "vm web1", || async {
+        let never = until::<(), _>(Format::Table, timeout_ms(60_000), "vm web1", || async {
             Ok(PollResult::Failed("it ended".into()))
         });
         assert_eq!(never.await.unwrap_err().code(), 1);

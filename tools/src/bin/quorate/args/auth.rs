@@ -76,6 +76,5 @@ pub enum SiteCertificateCommand {
     },
     /// Delete the certificate; hosts stay reachable by their IP addresses
     #[command(after_help = "Example:\n  quorate site certificate delete")]
-    #[command(alias = "remove")]
     Delete,
 }

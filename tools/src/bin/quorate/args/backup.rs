@@ -9,14 +9,7 @@ use hostd_client::duration::moment;
 use jiff::Timestamp;
 use statemachine::backup::{BackupRetention, BackupTiming};
 
-use super::{DrillArgs, DrillScheduleArgs, Follow, parse_duration, parse_pair};
-
-#[derive(Debug, Clone, Copy, Args)]
-pub struct FollowTask {
-    /// Return once the task is queued; follow it with `quorate backup wait`
-    #[arg(long)]
-    pub no_wait: bool,
-}
+use super::{DrillArgs, DrillScheduleArgs, RepositoryCommand, parse_duration, parse_pair};
 
 #[derive(Debug, Args)]
 pub struct InRepository {
@@ -53,8 +46,6 @@ pub enum BackupCommand {
         /// Read all data, and not only the changes since the last backup
         #[arg(long)]
         full: bool,
-        #[command(flatten)]
-        follow: FollowTask,
     },
     /// List the backups in all repositories, including those of deleted VMs
     #[command(after_help = "Example:\n  quorate backup list web1")]
@@ -93,8 +84,6 @@ pub enum BackupCommand {
         backup: String,
         #[command(flatten)]
         place: InRepository,
-        #[command(flatten)]
-        follow: FollowTask,
     },
     /// Show a backup with its disks
     ///
@@ -114,11 +103,7 @@ pub enum BackupCommand {
     ///
     /// It also continues a live restore whose storage domain was imported.
     #[command(after_help = "Example:\n  quorate backup resume web1")]
-    Resume {
-        vm: String,
-        #[command(flatten)]
-        follow: Follow,
-    },
+    Resume { vm: String },
     /// Test a backup by booting it in isolation
     ///
     /// The command fails if the drill does.
@@ -176,6 +161,9 @@ pub enum BackupCommand {
         #[arg(value_parser = super::task::parse_backup_task_id)]
         task: u64,
     },
+    /// Manage backup repositories
+    #[command(subcommand)]
+    Repository(RepositoryCommand),
 }
 
 #[derive(Debug, Args)]
@@ -230,8 +218,6 @@ pub struct BackupRestoreArgs {
     /// The readable data is first stored as a new backup, and the gaps are listed.
     #[arg(long, requires = "backup")]
     pub salvage: bool,
-    #[command(flatten)]
-    pub follow: Follow,
 }
 
 #[derive(Debug, Subcommand)]

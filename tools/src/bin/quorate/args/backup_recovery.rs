@@ -82,8 +82,8 @@ pub struct BackupFileArgs {
 #[derive(Debug, Subcommand)]
 pub enum StandbyCommand {
     /// Show the replicated VMs, and how old the data of each standby is
-    #[command(name = "list", alias = "status", after_help = "Example:\n  quorate standby list")]
-    Status,
+    #[command(after_help = "Example:\n  quorate standby list")]
+    List,
     /// Let other sites keep standby copies of VMs of this site, and take them over
     #[command(after_help = "Example:\n  quorate standby enable web1 db1")]
     Enable {
@@ -97,8 +97,7 @@ pub enum StandbyCommand {
     Disable(VmSelection),
     /// Keep standby copies of VMs of another site, or change their settings
     #[command(after_help = "Example:\n  quorate standby create --all --storage data --network lan=dr-lan")]
-    #[command(name = "create", alias = "add")]
-    Add(StandbyAddArgs),
+    Create(StandbyAddArgs),
     /// Move VMs to this site; this also fails them back
     #[command(
         alias = "failback",
@@ -112,9 +111,6 @@ pub enum StandbyCommand {
         /// Confirm that the VMs do not run on the other site, and accept the loss of their last changes
         #[arg(long)]
         source_is_off: bool,
-        /// Return once the failover is requested; follow it with `quorate standby list`
-        #[arg(long)]
-        no_wait: bool,
     },
     /// Cancel planned failovers, on either site
     #[command(after_help = "Example:\n  quorate standby cancel web1")]
@@ -148,7 +144,4 @@ pub struct StandbyAddArgs {
     /// Age of a standby's data that raises an alarm [default: 30m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub rpo: Option<Duration>,
-    /// Return before the first copies are complete
-    #[arg(long)]
-    pub no_wait: bool,
 }

@@ -7,12 +7,11 @@ use hostd_api::read::At;
 use hostd_client::connection::Connection;
 
 use super::{
-    AffinityCommand, BackupCommand, ClusterCommand, ContextCommand, CustomRoleCommand, DataCenterCommand,
-    DirectoryCommand, DiskCommand, EventsArgs, FenceDeviceCommand, FencingCommand, Format, GuestCommand, HostCommand,
-    ImportCommand, InitArgs, InstanceTypeCommand, JobCommand, JoinArgs, LoginArgs, MacPoolCommand, NetworkCommand,
-    PoolCommand, ProjectCommand, QuotaCommand, RehearseCommand, RepositoryCommand, RoleCommand, SecurityGroupCommand,
-    SiteCommand, SnapshotCommand, StandbyCommand, StateCommand, StorageCommand, StoreCommand, SupportCommand,
-    TaskCommand, TemplateCommand, TokenCommand, UserCommand, VmCommand, WebhookCommand, parse_when,
+    AffinityCommand, BackupCommand, ClusterCommand, ContextCommand, DataCenterCommand, DirectoryCommand, DiskCommand,
+    EventsArgs, FenceDeviceCommand, Format, GuestCommand, HostCommand, ImportCommand, InitArgs, InstanceTypeCommand,
+    JobCommand, JoinArgs, LoginArgs, NetworkCommand, PoolCommand, ProjectCommand, QuotaCommand, RoleCommand,
+    SecurityGroupCommand, SimulateCommand, SiteCommand, SnapshotCommand, StandbyCommand, StorageCommand,
+    SupportCommand, TaskCommand, TemplateCommand, TokenCommand, UserCommand, VmCommand, WebhookCommand, parse_when,
 };
 
 /// Without a heading of their own, the options after `connection` would inherit "Connection".
@@ -28,7 +27,7 @@ const GLOBAL_HEADING: &str = "Global options";
      quorate web                           # open the web portal\n  \
      quorate events --follow               # stream events\n\
      \nExit codes: 0 success, 1 rejected or failed, 2 usage error, 3 not found, 4 hostd unreachable,\n\
-     5 --wait timed out.")]
+     5 timed out while waiting.")]
 pub struct Cli {
     #[command(flatten)]
     pub connection: Connection,
@@ -61,26 +60,26 @@ pub enum Command {
     /// Create a new site with this host as its first member
     ///
     /// Run it as root on a host that belongs to no site. It creates the CA, the log, the data center `Default` and the
-    /// cluster `Default`. Unless the host has a loopback address, it also creates the network `default`. --wait returns
+    /// cluster `Default`. Unless the host has a loopback address, it also creates the network `default`. It returns
     /// when the host is `Up`.
     ///
     /// If necessary, it first writes the host's name and address to `hostd.toml`, opens the ports in firewalld or ufw,
     /// and enables and starts hostd.
-    #[command(after_help = "Example:\n  quorate init --name berlin --wait")]
+    #[command(after_help = "Example:\n  quorate init --name berlin")]
     Init(InitArgs),
     /// Join this host to a site
     ///
     /// Run it as root; the token is the only credential that it needs. Reading the token from standard input keeps it
-    /// out of the shell history. --wait returns when the host is `Up`.
+    /// out of the shell history. The command returns when the host is `Up`.
     ///
     /// If necessary, it first writes the host's name and address to `hostd.toml`, opens the ports in firewalld or ufw,
     /// and enables and starts hostd.
-    #[command(after_help = "Examples:\n  quorate join qrt1.AAEC...\n  quorate join --wait - < token.txt")]
+    #[command(after_help = "Examples:\n  quorate join qrt1.AAEC...\n  quorate join - < token.txt")]
     Join(JoinArgs),
     /// Remove this host from its site; it must be in maintenance
     ///
     /// The host must run no VMs. Its state is moved aside, so a later `quorate join` adds it as a new host.
-    #[command(after_help = "Example:\n  quorate host maintenance \"$(hostname)\" --wait && quorate leave")]
+    #[command(after_help = "Example:\n  quorate host maintenance \"$(hostname)\" && quorate leave")]
     Leave,
     /// Show the status of this host and the site
     ///
@@ -128,9 +127,6 @@ pub enum Command {
     /// Manage the roles of users and groups (RBAC)
     #[command(subcommand)]
     Role(RoleCommand),
-    /// Define roles from named permissions
-    #[command(subcommand)]
-    CustomRole(CustomRoleCommand),
     /// Manage LDAP, Active Directory and OpenID Connect authentication
     #[command(subcommand)]
     Directory(DirectoryCommand),
@@ -168,9 +164,6 @@ pub enum Command {
     /// Manage images that are refreshed from a URL on a schedule
     #[command(subcommand)]
     ImageSource(super::ImageSourceCommand),
-    /// Control automatic fencing and failover
-    #[command(subcommand)]
-    Fencing(FencingCommand),
     /// Manage fence devices: the BMCs and PDUs that can power a host off
     #[command(subcommand)]
     FenceDevice(FenceDeviceCommand),
@@ -196,9 +189,6 @@ pub enum Command {
     /// Manage the rules that filter the traffic of NICs
     #[command(subcommand)]
     SecurityGroup(SecurityGroupCommand),
-    /// Manage the ranges of MAC addresses for new NICs
-    #[command(subcommand)]
-    MacPool(MacPoolCommand),
     /// Manage storage domains: directories, NFS, LUNs, iSCSI, Ceph
     #[command(subcommand)]
     Storage(StorageCommand),
@@ -211,9 +201,6 @@ pub enum Command {
     /// Back up and restore VMs
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Manage backup repositories
-    #[command(subcommand)]
-    Repository(RepositoryCommand),
     /// Keep standby VMs on a second site, and fail over to them
     #[command(subcommand)]
     Standby(StandbyCommand),
@@ -273,7 +260,7 @@ pub enum Command {
     /// Report uptime, usage, capacity and changes
     ///
     /// The reports are `uptime`, `hosts`, `capacity`, `storage`, `usage`, `top`, `changes`, `backups` and `projects`.
-    /// With --server, --context or --project, or without a complete local data warehouse, the command uses the API.
+    /// For a server, a context or a project, or without a complete local data warehouse, the command uses the API.
     #[command(
         disable_help_flag = true,
         after_help = "Examples:
@@ -290,58 +277,11 @@ pub enum Command {
     /// Collect a support bundle
     #[command(subcommand)]
     Support(SupportCommand),
-    /// Explain a VM's placement, or why it cannot be placed
-    ///
-    /// For a waiting VM, it shows which filter excludes each host now, and each storage job that the start waits for.
-    /// For a stopped VM, it shows the placement of an earlier run, and with a role on the site, why a start would be
-    /// rejected now.
-    #[command(after_help = "Examples:\n  quorate vm why web1\n  quorate vm why web1 --at 812")]
-    Why { vm: String },
-    /// Compare hosts, VMs, clusters and affinity groups at two points in time
-    ///
-    /// A point is a log seq, a time, or a duration ago. Events are retained for 30 days by default, and any state in
-    /// that period can be reconstructed. A host has no states from before it joined; query another host with --server.
-    #[command(after_help = "Examples:
-  quorate site diff 1h                                 # since an hour ago
-  quorate site diff 800 812                            # between two seqs of the log
-  quorate site diff '2026-12-01 08:30' '2026-12-01 09:00'")]
-    Diff {
-        #[arg(value_name = "WHEN", value_parser = parse_when)]
-        from: At,
-        /// End of the range [default: now]
-        #[arg(value_name = "WHEN", value_parser = parse_when)]
-        to: Option<At>,
-    },
     /// Simulate a host failure, maintenance or VM start
     ///
     /// A simulation shows what would happen to each VM, and changes nothing.
     #[command(subcommand)]
-    #[command(name = "simulate", alias = "rehearse")]
-    Rehearse(RehearseCommand),
-    /// Show the storage pool manager (SPM) of each data center
-    #[command(after_help = "Example:\n  quorate storage spm")]
-    Spm,
-    /// Inspect the replicated state
-    #[command(subcommand)]
-    State(StateCommand),
-    /// Check or repair the local data directory while hostd is stopped
-    #[command(subcommand)]
-    Store(StoreCommand),
-    /// Recover the site from this host after quorum is permanently lost
-    ///
-    /// hostd must be stopped. Without --all-other-hosts-are-off, the command only shows what would be kept and which
-    /// hosts would be removed.
-    #[command(after_help = "Examples:
-  quorate site recover                            # show what would be kept and lost; change nothing
-  systemctl stop hostd && quorate site recover --all-other-hosts-are-off && systemctl start hostd")]
-    Recover {
-        /// hostd's data directory
-        #[arg(long, value_name = "PATH", default_value = "/var/lib/quorate")]
-        data_dir: PathBuf,
-        /// Confirm that all other hosts are off and will never return with their old state
-        #[arg(long)]
-        all_other_hosts_are_off: bool,
-    },
+    Simulate(SimulateCommand),
     /// Print a completion script for a shell
     ///
     /// In bash, zsh and fish, it also completes the names of VMs, hosts, networks and other objects.

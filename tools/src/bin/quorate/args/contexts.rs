@@ -12,6 +12,5 @@ pub enum ContextCommand {
     Use { name: String },
     /// Delete a context from this machine; its token stays valid
     #[command(after_help = "Example:\n  quorate context delete berlin")]
-    #[command(alias = "remove")]
     Delete { name: String },
 }

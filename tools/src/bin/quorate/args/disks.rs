@@ -8,7 +8,7 @@ use ring::digest;
 use statemachine::state::DiskBus;
 use statemachine::storage::{Allocation, ImageFormat};
 
-use super::{Follow, parse_bus, parse_size};
+use super::{parse_bus, parse_size};
 
 /// An absolute or relative size, as in `qemu-img resize` and Proxmox VE.
 #[derive(Debug, Clone, Copy)]
@@ -118,8 +118,6 @@ pub enum DiskCommand {
         id: Option<hostd_api::inventory::ChosenId>,
         #[command(flatten)]
         disk: NewDiskArgs,
-        #[command(flatten)]
-        follow: Follow,
     },
     /// Upload a disk or ISO image from a local file or a URL; rerun the command to resume an interrupted upload
     #[command(
@@ -164,17 +162,10 @@ pub enum DiskCommand {
         name: String,
         #[command(flatten)]
         disk: NewDiskArgs,
-        #[command(flatten)]
-        follow: Follow,
     },
     /// Move a disk and its snapshots to another storage domain, even while its VM runs
     #[command(after_help = "Example:\n  quorate disk move web1-root san")]
-    Move {
-        disk: String,
-        domain: String,
-        #[command(flatten)]
-        follow: Follow,
-    },
+    Move { disk: String, domain: String },
     /// Extend a disk, even while its VM runs
     #[command(after_help = "Examples:\n  quorate disk resize data1 200GiB\n  quorate disk resize data1 +50GiB")]
     Resize {
@@ -182,19 +173,13 @@ pub enum DiskCommand {
         /// New size, or +SIZE to extend by that amount
         #[arg(value_parser = NewSize::parse)]
         size: NewSize,
-        #[command(flatten)]
-        follow: Follow,
     },
     /// Free the space of the zeros in a stopped disk; its content and its snapshots do not change
     ///
     /// No file system is read, so run `fstrim` in the guest first. The job needs space for a copy of the disk's top
     /// layer.
     #[command(after_help = "Example:\n  quorate disk sparsify web1-root")]
-    Sparsify {
-        disk: String,
-        #[command(flatten)]
-        follow: Follow,
-    },
+    Sparsify { disk: String },
     /// Attach a disk to a VM, or insert an ISO image into its first drive; for more options, use `vm hotplug --disk
     /// id=ID,path=disk:NAME`
     #[command(after_help = "Example:\n  quorate disk attach data1 web1")]
@@ -232,13 +217,10 @@ pub enum DiskCommand {
         /// Storage domain, as for `disk create`
         #[arg(long, value_name = "DOMAIN")]
         storage: Option<String>,
-        #[command(flatten)]
-        follow: Follow,
     },
     /// Change a disk's name or wipe-after-delete setting, or exclude it from backups
     #[command(after_help = "Example:\n  quorate disk set data1 --wipe true")]
-    #[command(name = "set", alias = "change")]
-    Change {
+    Set {
         disk: String,
         /// New name
         #[arg(long, value_name = "NAME")]

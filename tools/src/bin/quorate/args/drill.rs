@@ -28,9 +28,6 @@ pub struct DrillArgs {
     /// Save the guest's display at the end of the drill as a PNG file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["no_wait", "cancel", "dismiss"])]
     pub screenshot: Option<PathBuf>,
-    /// Return once the drill is queued; follow it with --last
-    #[arg(long)]
-    pub no_wait: bool,
     /// Start no drill; show the result of the last one, or wait for the one in progress
     #[arg(long)]
     pub last: bool,

@@ -1,4 +1,4 @@
-//! `quorate fencing ...` and `quorate fence-device ...`.
+//! `quorate site fencing ...` and `quorate fence-device ...`.
 
 use std::path::PathBuf;
 
@@ -17,15 +17,6 @@ pub enum FencingCommand {
     /// armed again.
     #[command(after_help = "Example:\n  quorate site fencing disarm")]
     Disarm,
-    /// Alias of `fence-device create`
-    #[command(hide = true)]
-    Add(FenceDeviceArgs),
-    /// Alias of `fence-device delete`
-    #[command(hide = true)]
-    Remove { host: String, name: String },
-    /// Alias of `fence-device test`
-    #[command(hide = true)]
-    Test { host: String },
 }
 
 #[derive(Debug, Subcommand)]

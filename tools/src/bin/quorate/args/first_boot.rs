@@ -13,7 +13,7 @@ pub struct FirstBootArgs {
     ///
     /// A hostname has the letters a to z, digits, `-` and periods. The default replaces `_` and `+` with `-`; the
     /// option is required if that gives no valid hostname.
-    #[arg(long = "hostname", alias = "host-name", value_name = "NAME")]
+    #[arg(long = "hostname", value_name = "NAME")]
     pub host_name: Option<String>,
     /// Create a user with full privileges who logs in by SSH key or with --password
     #[arg(long, value_name = "NAME")]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use statemachine::state::PowerAction;
 
-use super::{HostNetworkCommand, Wait, parse_duration};
+use super::{HostNetworkCommand, StoreCommand, parse_duration};
 
 #[derive(Debug, Subcommand)]
 pub enum HostCommand {
@@ -139,25 +139,19 @@ pub enum HostCommand {
     /// Each guest leaves according to its eviction strategy (`vm set --eviction`), and the status becomes `Maintenance`
     /// when the last one has left. `quorate host show` shows how each remaining guest will be evacuated, or what blocks
     /// it.
-    #[command(after_help = "Example:\n  quorate host maintenance n2 --wait --timeout 10m")]
-    Maintenance {
-        host: String,
-        #[command(flatten)]
-        wait: Wait,
-    },
+    #[command(after_help = "Example:\n  quorate host maintenance n2 --timeout 10m")]
+    Maintenance { host: String },
     /// Take a host out of maintenance
     ///
-    /// This also ends a drain that no shutdown followed. --wait returns when the host is `Up`.
-    #[command(after_help = "Example:\n  quorate host activate n2 --fail-back --wait")]
+    /// This also ends a drain that no shutdown followed. The command returns when the host is `Up`.
+    #[command(after_help = "Example:\n  quorate host activate n2 --fail-back")]
     Activate {
         host: String,
         /// Migrate the evacuated VMs back to this host
         ///
         /// VMs that a user has since migrated or started elsewhere stay there.
-        #[arg(long = "fail-back", alias = "call-back")]
+        #[arg(long = "fail-back")]
         call_back: bool,
-        #[command(flatten)]
-        wait: Wait,
     },
     /// Fence an unreachable host so that its VMs can restart elsewhere
     #[command(
@@ -169,19 +163,17 @@ pub enum HostCommand {
     Fence {
         host: String,
         /// Confirm that the host is powered off; if it is not, its VMs run twice and corrupt their disks (split-brain)
-        #[arg(long = "confirm-off", alias = "is-off")]
+        #[arg(long = "confirm-off")]
         is_off: bool,
     },
     /// Power a host off or on through its fence devices; a reachable host must have no VMs
     ///
-    /// --wait returns when the devices confirm the new power state.
-    #[command(after_help = "Example:\n  quorate host power n2 off --wait")]
+    /// The command returns when the devices confirm the new power state.
+    #[command(after_help = "Example:\n  quorate host power n2 off")]
     Power {
         host: String,
         #[arg(value_enum)]
         action: Power,
-        #[command(flatten)]
-        wait: Wait,
     },
     /// Evacuate this host before shutdown: its VMs migrate, or shut down and restart
     #[command(
@@ -195,8 +187,10 @@ pub enum HostCommand {
     ///
     /// Run it on another host. The removed host must run no VMs, and its certificate is rejected afterwards.
     #[command(after_help = "Example:\n  quorate host delete n2")]
-    #[command(name = "delete", alias = "remove")]
-    Remove { host: String },
+    Delete { host: String },
+    /// Check or repair the local data directory while hostd is stopped
+    #[command(subcommand)]
+    Store(StoreCommand),
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]

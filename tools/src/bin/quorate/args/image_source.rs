@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::{Follow, parse_duration};
+use super::parse_duration;
 
 #[derive(Debug, Args)]
 pub struct ImageUrlArgs {
@@ -42,8 +42,6 @@ pub enum ImageSourceCommand {
         /// Storage domain, as for `disk create`
         #[arg(long, value_name = "DOMAIN")]
         storage: Option<String>,
-        #[command(flatten)]
-        follow: Follow,
     },
     /// List image sources
     #[command(after_help = "Example:\n  quorate image-source list")]
@@ -69,11 +67,7 @@ pub enum ImageSourceCommand {
     },
     /// Check the URL now, and download the image if it has changed
     #[command(after_help = "Example:\n  quorate image-source refresh debian")]
-    Refresh {
-        source: String,
-        #[command(flatten)]
-        follow: Follow,
-    },
+    Refresh { source: String },
     /// Delete an image source; its versions stay as disks
     #[command(after_help = "Example:\n  quorate image-source delete debian")]
     Delete { source: String },

@@ -12,13 +12,10 @@ use super::network::parse_subnet;
 #[derive(Debug, Subcommand)]
 pub enum ForwardCommand {
     /// Forward a port, or a range of ports, of every host to a guest on an overlay network
-    #[command(
-        alias = "add",
-        after_help = "Examples:
+    #[command(after_help = "Examples:
   quorate network forward create 8080 web1:80
   quorate network forward create udp/51820 vpn1/net1
-  quorate network forward create udp/10000-10100 pbx1"
-    )]
+  quorate network forward create udp/10000-10100 pbx1")]
     Create {
         /// Port of the hosts, such as 8080, udp/53 or 8000-8010; the default protocol is TCP
         #[arg(value_name = "[PROTOCOL/]PORT[-LAST]", value_parser = parse_host_ports)]

@@ -38,7 +38,7 @@ pub enum DataCenterCommand {
         add_storage: Option<String>,
     },
     /// Delete a data center that has no clusters or storage domains, with its roles
-    #[command(alias = "remove", after_help = "Example:\n  quorate data-center delete east")]
+    #[command(after_help = "Example:\n  quorate data-center delete east")]
     Delete { data_center: String },
 }
 
@@ -59,7 +59,7 @@ pub enum InstanceTypeCommand {
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["vcpus", "memory", "description"]))]
     Set(InstanceTypeArgs),
     /// Delete an instance type; existing VMs keep their size
-    #[command(alias = "remove", after_help = "Example:\n  quorate instance-type delete db")]
+    #[command(after_help = "Example:\n  quorate instance-type delete db")]
     Delete { name: String },
 }
 
@@ -132,7 +132,6 @@ pub enum ClusterCommand {
     ///
     /// The cluster must have no affinity groups either. Its quota is deleted with it.
     #[command(after_help = "Example:\n  quorate cluster delete lab")]
-    #[command(alias = "remove")]
     Delete { cluster: String },
 }
 
@@ -233,7 +232,6 @@ pub enum QuotaCommand {
     },
     /// Remove all limits of a cluster
     #[command(after_help = "Example:\n  quorate quota delete lab")]
-    #[command(alias = "remove")]
     Delete { cluster: String },
 }
 

@@ -38,7 +38,6 @@ Examples:
   quorate network set default --router shop --outbound-addresses 192.0.2.200-192.0.2.215
   quorate network set lan20 --uplink bond0 --uplink host3=eno1"
     )]
-    #[command(alias = "change")]
     Set {
         name: String,
         #[command(flatten)]
@@ -106,6 +105,9 @@ Example:
     /// Manage the subnets for the hosts' migration, display and storage traffic
     #[command(subcommand)]
     Role(super::NetworkRoleCommand),
+    /// Manage the ranges of MAC addresses for new NICs
+    #[command(subcommand)]
+    MacPool(MacPoolCommand),
 }
 
 #[derive(Debug, Subcommand)]

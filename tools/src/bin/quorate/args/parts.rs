@@ -88,25 +88,25 @@ pub struct MigrationArgs {
     pub migrate_timeout: Option<Setting<u32>>,
 }
 
-/// A duration in multiples of `unit`. Earlier releases took that number itself.
+/// A duration in multiples of `unit`, or `none`.
 fn parse_count_of(text: &str, unit: Duration) -> Result<Setting<u32>, String> {
-    parse_count(text).or_else(|_| {
-        let duration = super::parse_duration(text)?;
-        let count =
-            u32::try_from(duration.as_nanos() / unit.as_nanos()).map_err(|_| format!("{text:?} is too long"))?;
-        (unit * count == duration).then_some(Setting::Some(count)).ok_or_else(|| format!("use a multiple of {unit:?}"))
-    })
+    if text == "none" {
+        return Ok(Setting::None);
+    }
+    let duration = super::parse_duration(text)?;
+    let count = u32::try_from(duration.as_nanos() / unit.as_nanos()).map_err(|_| format!("{text:?} is too long"))?;
+    (unit * count == duration).then_some(Setting::Some(count)).ok_or_else(|| format!("use a multiple of {unit:?}"))
 }
 
-/// Earlier releases took a number without a unit.
 pub(super) fn parse_mib_per_second(text: &str) -> Result<Setting<u32>, String> {
-    parse_count(text).or_else(|_| {
-        // The rate is rounded to kbit/s, which must not cost a whole MiB/s.
-        match ((u64::from(super::parse_rate(text)?) + 1) * 125) >> 20 {
-            0 => Err("the minimum is 1MiB/s".to_owned()),
-            mib => Ok(Setting::Some(mib as u32)),
-        }
-    })
+    if text == "none" {
+        return Ok(Setting::None);
+    }
+    // The rate is rounded to kbit/s, which must not cost a whole MiB/s.
+    match ((u64::from(super::parse_rate(text)?) + 1) * 125) >> 20 {
+        0 => Err("the minimum is 1MiB/s".to_owned()),
+        mib => Ok(Setting::Some(mib as u32)),
+    }
 }
 
 impl MigrationArgs {

@@ -33,7 +33,7 @@ pub enum ProjectCommand {
         settings: ProjectArgs,
     },
     /// Delete a project that owns nothing
-    #[command(alias = "remove", after_help = "Example:\n  quorate project delete shop")]
+    #[command(after_help = "Example:\n  quorate project delete shop")]
     Delete { name: String },
     /// Move objects into a project
     ///

@@ -7,9 +7,9 @@ use hostd_client::duration::moment;
 use jiff::Timestamp;
 use statemachine::backup::BackupRetention;
 
+use super::Setting;
 use super::backup::parse_retention;
 use super::parts::parse_mib_per_second;
-use super::{FollowTask, Setting};
 
 #[derive(Debug, Subcommand)]
 pub enum RepositoryCommand {
@@ -31,7 +31,7 @@ pub enum RepositoryCommand {
     Create(RepositoryArgs),
     /// Add an existing repository to the site
     ///
-    /// Its daily maintenance and site backup are off until `repository set` turns them on.
+    /// Its daily maintenance and site backup are off until `backup repository set` turns them on.
     #[command(
         after_help = "Example:\n  quorate backup repository import vault --directory /mnt/backup --key-file sheet.txt"
     )]
@@ -89,18 +89,10 @@ pub enum RepositoryCommand {
     Settings,
     /// Run the copy job into a repository now
     #[command(after_help = "Example:\n  quorate backup repository copy offsite")]
-    Copy {
-        repository: String,
-        #[command(flatten)]
-        follow: FollowTask,
-    },
+    Copy { repository: String },
     /// Rewrite the ledger of a repository, and accept the loss of its missing backups
     #[command(after_help = "Example:\n  quorate backup repository rebuild-ledger vault")]
-    RebuildLedger {
-        repository: String,
-        #[command(flatten)]
-        follow: FollowTask,
-    },
+    RebuildLedger { repository: String },
     /// Lock, verify and prune an append-only repository, from a machine outside the site
     ///
     /// Run it daily, and never twice at once. It needs no hostd. It removes nothing if it finds damage, and then exits
@@ -124,20 +116,12 @@ pub enum RepositoryCommand {
     ///
     /// The exit code is 1 if it finds damage.
     #[command(after_help = "Example:\n  quorate backup repository verify vault")]
-    Verify {
-        repository: String,
-        #[command(flatten)]
-        follow: FollowTask,
-    },
+    Verify { repository: String },
     /// Apply the retention of the schedules, and free unused space
     ///
     /// Unused data is freed by a prune one to three days later.
     #[command(after_help = "Example:\n  quorate backup repository prune vault")]
-    Prune {
-        repository: String,
-        #[command(flatten)]
-        follow: FollowTask,
-    },
+    Prune { repository: String },
     /// Remove a repository from the site; its data stays
     ///
     /// Its checkpoints are deleted.
@@ -190,7 +174,7 @@ pub struct LocationArgs {
 pub struct RepositorySettingsArgs {
     /// Whether the S3 credentials cannot delete [default: detected when they are set]
     ///
-    /// `repository maintain` then verifies and prunes the repository in place of the site.
+    /// `backup repository maintain` then verifies and prunes the repository in place of the site.
     #[arg(long)]
     pub append_only: Option<bool>,
     /// Limit for each backup, copy, verification and prune, such as 50MiB/s, or `none`

@@ -41,6 +41,9 @@ pub enum RoleCommand {
         #[command(flatten)]
         binding: BindingArgs,
     },
+    /// Define roles from named permissions
+    #[command(subcommand)]
+    Custom(CustomRoleCommand),
 }
 
 #[derive(Debug, Args)]
@@ -117,7 +120,7 @@ pub enum CustomRoleCommand {
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["permission", "description"]))]
     Set(CustomRoleArgs),
     /// Delete a role that no user or group has
-    #[command(alias = "remove", after_help = "Example:\n  quorate role custom delete helpdesk")]
+    #[command(after_help = "Example:\n  quorate role custom delete helpdesk")]
     Delete { name: String },
 }
 

@@ -199,8 +199,7 @@ pub enum AffinityCommand {
     },
     /// Change an affinity group; running VMs that violate its rules are migrated if allowed
     #[command(after_help = "Example:\n  quorate affinity set dns --add-vm dns3 --vms prefer-apart")]
-    #[command(name = "set", alias = "change")]
-    Change {
+    Set {
         group: String,
         /// New name
         #[arg(long, value_name = "NAME")]
@@ -229,13 +228,9 @@ pub enum AffinityCommand {
     /// Show the violated rules and the VMs that violate them
     #[command(after_help = "Exits with 1 if a rule is violated.\n\nExample:\n  quorate affinity violations")]
     Violations,
-    /// Like `violations`, with a bare array as JSON
-    #[command(hide = true)]
-    Status,
     /// Delete an affinity group; its VMs are not migrated
     #[command(after_help = "Example:\n  quorate affinity delete dns")]
-    #[command(name = "delete", alias = "remove")]
-    Remove { group: String },
+    Delete { group: String },
 }
 
 #[derive(Debug, Args)]

@@ -3,11 +3,10 @@
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
-pub enum RehearseCommand {
+pub enum SimulateCommand {
     /// Simulate the simultaneous failure of these hosts
     #[command(after_help = "Examples:\n  quorate simulate host-failure n2\n  quorate simulate host-failure n2 n3")]
-    #[command(name = "host-failure", alias = "host-loss")]
-    HostLoss {
+    HostFailure {
         #[arg(required = true)]
         hosts: Vec<String>,
     },
@@ -15,7 +14,7 @@ pub enum RehearseCommand {
     #[command(after_help = "Example:\n  quorate simulate maintenance n2")]
     Maintenance { host: String },
     /// Simulate an unplanned failover of all standby VMs to this site
-    #[command(alias = "site-loss", after_help = "Example:\n  quorate simulate site-failure")]
+    #[command(after_help = "Example:\n  quorate simulate site-failure")]
     SiteFailure,
     /// Simulate starting a VM
     #[command(after_help = "Example:\n  quorate simulate start web1")]

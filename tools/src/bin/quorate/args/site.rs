@@ -1,9 +1,15 @@
 //! `quorate init`, `quorate join` and `quorate site ...`.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
+use hostd_api::read::At;
 use statemachine::state::FailoverProfile;
 
-use super::{HostSettingsArgs, SiteAddressCommand, SiteCertificateCommand, SiteRestoreArgs, Wait};
+use super::{
+    FencingCommand, HostSettingsArgs, SiteAddressCommand, SiteCertificateCommand, SiteRestoreArgs, StateCommand,
+    parse_when,
+};
 
 #[derive(Debug, Args)]
 pub struct InitArgs {
@@ -15,8 +21,6 @@ pub struct InitArgs {
     pub no_network: bool,
     #[command(flatten)]
     pub settings: HostSettingsArgs,
-    #[command(flatten)]
-    pub wait: Wait,
 }
 
 #[derive(Debug, Args)]
@@ -28,8 +32,6 @@ pub struct JoinArgs {
     pub witness: bool,
     #[command(flatten)]
     pub settings: HostSettingsArgs,
-    #[command(flatten)]
-    pub wait: Wait,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -94,8 +96,8 @@ pub enum SiteCommand {
     /// previous one is up again. After a failure, the remaining hosts are not upgraded; the output is in
     /// `/var/lib/quorate/upgrade` on the failed host.
     #[command(after_help = "Examples:\n  \
-         quorate site upgrade --wait\n  \
-         quorate site upgrade --reboot --wait   # evacuate and reboot each host\n  \
+         quorate site upgrade\n  \
+         quorate site upgrade --reboot          # evacuate and reboot each host\n  \
          quorate site upgrade n2                # upgrade only n2\n  \
          quorate site upgrade --stop")]
     Upgrade {
@@ -105,10 +107,43 @@ pub enum SiteCommand {
         #[arg(long)]
         reboot: bool,
         /// Cancel the upgrade for hosts that have not started it
-        #[arg(long, conflicts_with_all = ["hosts", "reboot", "wait"])]
+        #[arg(long, conflicts_with_all = ["hosts", "reboot", "wait", "wait_timeout"])]
         stop: bool,
-        /// Wait until all hosts are upgraded
+    },
+    /// Control automatic fencing and failover
+    #[command(subcommand)]
+    Fencing(FencingCommand),
+    /// Compare hosts, VMs, clusters and affinity groups at two points in time
+    ///
+    /// A point is a log seq, a time, or a duration ago. Events are retained for 30 days by default, and any state in
+    /// that period can be reconstructed. A host has no states from before it joined; query another host with --server.
+    #[command(after_help = "Examples:
+  quorate site diff 1h                                 # since an hour ago
+  quorate site diff 800 812                            # between two seqs of the log
+  quorate site diff '2026-12-01 08:30' '2026-12-01 09:00'")]
+    Diff {
+        #[arg(value_name = "WHEN", value_parser = parse_when)]
+        from: At,
+        /// End of the range [default: now]
+        #[arg(value_name = "WHEN", value_parser = parse_when)]
+        to: Option<At>,
+    },
+    /// Inspect the replicated state
+    #[command(subcommand)]
+    State(StateCommand),
+    /// Recover the site from this host after quorum is permanently lost
+    ///
+    /// hostd must be stopped. Without --all-other-hosts-are-off, the command only shows what would be kept and which
+    /// hosts would be removed.
+    #[command(after_help = "Examples:
+  quorate site recover                            # show what would be kept and lost; change nothing
+  systemctl stop hostd && quorate site recover --all-other-hosts-are-off && systemctl start hostd")]
+    Recover {
+        /// hostd's data directory
+        #[arg(long, value_name = "PATH", default_value = "/var/lib/quorate")]
+        data_dir: PathBuf,
+        /// Confirm that all other hosts are off and will never return with their old state
         #[arg(long)]
-        wait: bool,
+        all_other_hosts_are_off: bool,
     },
 }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use hostd_api::storage::OriginalBody;
 use statemachine::state::DiskBus;
 
-use super::{Checksum, FileFormat, Follow, parse_bus, parse_duration, parse_size};
+use super::{Checksum, FileFormat, parse_bus, parse_duration, parse_size};
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
@@ -16,8 +16,6 @@ pub struct RestoreArgs {
     /// Boot the VM instead of restoring the saved memory
     #[arg(long)]
     pub without_memory: bool,
-    #[command(flatten)]
-    pub follow: Follow,
 }
 
 #[derive(Debug, Subcommand)]
@@ -34,13 +32,7 @@ pub enum SnapshotCommand {
         vm: String,
         name: Option<String>,
         /// Description of the snapshot
-        #[arg(
-            long = "description",
-            alias = "note",
-            value_name = "TEXT",
-            default_value = "",
-            hide_default_value = true
-        )]
+        #[arg(long = "description", value_name = "TEXT", default_value = "", hide_default_value = true)]
         note: String,
         /// Include memory; the guest is paused while it is saved
         #[arg(long)]
@@ -48,8 +40,6 @@ pub enum SnapshotCommand {
         /// Include only this disk, by name or id; repeatable. A restore keeps the content of the others
         #[arg(long = "disk", value_name = "DISK")]
         disks: Vec<String>,
-        #[command(flatten)]
-        follow: Follow,
     },
     /// Revert a stopped VM to a snapshot; changes since its last snapshot are lost, and all snapshots are kept
     #[command(after_help = "Example:\n  quorate snapshot restore web1 before-upgrade")]
@@ -65,18 +55,13 @@ pub enum SnapshotCommand {
     Undo { vm: String },
     /// Delete a snapshot and merge its overlays, even while the VM runs
     #[command(after_help = "Example:\n  quorate snapshot delete web1 before-upgrade")]
-    Delete {
-        vm: String,
-        snapshot: String,
-        #[command(flatten)]
-        follow: Follow,
-    },
+    Delete { vm: String, snapshot: String },
     /// Schedule periodic snapshots of a VM, deleting the oldest
     #[command(after_help = "Example:\n  quorate snapshot schedule web1 --interval 6h --keep 8")]
     Schedule {
         vm: String,
         /// Time between snapshots; the first is taken immediately
-        #[arg(long = "interval", alias = "every", value_name = "DURATION", value_parser = parse_duration, required_unless_present = "off")]
+        #[arg(long = "interval", value_name = "DURATION", value_parser = parse_duration, required_unless_present = "off")]
         every: Option<Duration>,
         /// Number of snapshots to keep, up to 24
         #[arg(long, value_name = "N", default_value_t = 7)]
@@ -102,8 +87,6 @@ pub struct DuplicateArgs {
     /// Keep the TPM keys of the source, which BitLocker needs [default: new keys]
     #[arg(long)]
     pub keep_tpm: bool,
-    #[command(flatten)]
-    pub follow: Follow,
 }
 
 impl DuplicateArgs {
@@ -129,13 +112,7 @@ pub enum TemplateCommand {
         #[command(flatten)]
         from: DuplicateArgs,
         /// Description of the template
-        #[arg(
-            long = "description",
-            alias = "note",
-            value_name = "TEXT",
-            default_value = "",
-            hide_default_value = true
-        )]
+        #[arg(long = "description", value_name = "TEXT", default_value = "", hide_default_value = true)]
         note: String,
         /// Remove the hostname, SSH host keys, machine ID and logs from a Linux image; hosts need virt-sysprep
         #[arg(long)]

@@ -1,4 +1,4 @@
-//! `quorate state ...`.
+//! `quorate site state ...`.
 
 use clap::Subcommand;
 

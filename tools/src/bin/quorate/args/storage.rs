@@ -41,14 +41,6 @@ fn parse_image(text: &str) -> Result<(String, String), String> {
     Ok((pool.to_owned(), image.to_owned()))
 }
 
-/// Options of commands that queue a job.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub struct Follow {
-    /// Return once the job is queued; follow it with `quorate job wait`
-    #[arg(long)]
-    pub no_wait: bool,
-}
-
 /// One line for each kind of domain. clap's own usage omits `--iscsi`, which is valid only together with `--lun`.
 fn domain_usage(verb: &str) -> String {
     let places = [
@@ -128,8 +120,8 @@ pub enum StorageCommand {
          quorate storage create san --lun 3600a098038303053\n  \
          quorate storage create fast --iscsi 192.0.2.7 --iscsi 198.51.100.7 --target iqn.2026-01.example:vms --lun 1\n  \
          quorate storage create ceph --rbd vms/site --monitor 192.0.2.7 --client quorate --key-file key")]
-    #[command(name = "create", alias = "add", override_usage = domain_usage("create"))]
-    Add(Box<DomainArgs>),
+    #[command(override_usage = domain_usage("create"))]
+    Create(Box<DomainArgs>),
     /// Import a storage domain from another site or oVirt, with its disks, VMs, snapshots and templates
     #[command(after_help = "Examples:
   quorate --dry-run storage import old --nfs nas1:/export/ovirt
@@ -188,8 +180,7 @@ pub enum StorageCommand {
     },
     /// Change a domain's name, thresholds, password, reservations or encryption
     #[command(after_help = "Example:\n  quorate storage set data --warning 20 --critical 50GiB")]
-    #[command(name = "set", alias = "change")]
-    Change {
+    Set {
         domain: String,
         /// New name
         #[arg(long, value_name = "NAME")]
@@ -224,13 +215,15 @@ pub enum StorageCommand {
     Detach { domain: String },
     /// Remove a detached storage domain and its disks from the site; its data is untouched, and VMs stay defined
     #[command(after_help = "Example:\n  quorate storage delete data")]
-    #[command(name = "delete", alias = "remove")]
-    Remove {
+    Delete {
         domain: String,
         /// Remove the domain even if it is not detached, such as when it is permanently lost
         #[arg(long)]
         force: bool,
     },
+    /// Show the storage pool manager (SPM) of each data center
+    #[command(after_help = "Example:\n  quorate storage spm")]
+    Spm,
 }
 
 #[derive(Debug, Subcommand)]

@@ -3,8 +3,6 @@
 use clap::Subcommand;
 use hostd_api::task::{TaskId, TaskKind};
 
-use super::parse_duration;
-
 #[derive(Debug, Subcommand)]
 pub enum TaskCommand {
     /// List active tasks
@@ -19,12 +17,7 @@ pub enum TaskCommand {
     Show { task: TaskId },
     /// Wait for a task, and fail unless it completes
     #[command(after_help = "Example:\n  quorate task wait migration-412 --timeout 10m")]
-    Wait {
-        task: TaskId,
-        /// Maximum time to wait: 30s, 2m
-        #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
-        timeout: std::time::Duration,
-    },
+    Wait { task: TaskId },
     /// Cancel a task
     ///
     /// A suspend, a power operation and the upgrade of one host cannot be canceled.

@@ -188,11 +188,11 @@ fn contradictions_on_the_command_line_are_usage_errors() {
         "quorate vm",
         "quorate vm create",
         "quorate vm start",
-        "quorate vm change web1 --initrd /i --no-initrd",
-        "quorate vm change web1 --nic id=lan,bridge=br0 --no-nics",
+        "quorate vm set web1 --initrd /i --no-initrd",
+        "quorate vm set web1 --nic id=lan,bridge=br0 --no-nics",
         "quorate events --after x --from oldest",
         "quorate token create --purpose root",
-        "quorate token revoke seventeen",
+        "quorate token delete seventeen",
         "quorate -o xml status",
     ] {
         assert!(parse(line).is_err(), "{line}");
@@ -215,38 +215,17 @@ fn server_without_ca_or_token_is_a_usage_error() {
     assert!(matches!(connection(full), Ok(Options::Servers { urls, .. }) if urls.len() == 2));
 }
 
-/// Released names and the standard names that replaced them.
-const RENAMED: [(&str, &str); 20] = [
-    ("vm change a --no-first-boot", "vm set a --no-cloud-init"),
-    ("vm change a --host-name b", "vm set a --hostname b"),
-    ("disk change a --rename b", "disk set a --rename b"),
-    ("storage change a --rename b", "storage set a --rename b"),
-    ("affinity change a --rename b", "affinity set a --rename b"),
-    ("host remove a", "host delete a"),
-    ("user remove a", "user delete a"),
-    ("storage remove a", "storage delete a"),
-    ("affinity remove a", "affinity delete a"),
-    ("webhook remove a", "webhook delete a"),
-    ("directory remove a", "directory delete a"),
-    ("storage add a --nfs b:/c", "storage create a --nfs b:/c"),
-    ("rehearse host-loss a", "simulate host-failure a"),
-    ("vm screen a --picture b", "vm vnc a --screenshot b"),
-    ("vm plug a --nic id=b,bridge=c", "vm hotplug a --nic id=b,bridge=c"),
-    ("vm unplug a b", "vm hotunplug a b"),
-    ("host activate a --call-back", "host activate a --fail-back"),
-    ("host fence a --is-off", "host fence a --confirm-off"),
-    ("token create --note a", "token create --description a"),
-    ("snapshot schedule a --every 6h", "snapshot schedule a --interval 6h"),
-];
-
 #[test]
-fn released_names_are_aliases_of_the_standard_names() {
-    let command =
-        |line: &str| parse(&format!("quorate {line}")).unwrap_or_else(|error| panic!("{line}: {error}")).command;
-    for (released, standard) in RENAMED {
-        assert_eq!(format!("{:?}", command(released)), format!("{:?}", command(standard)));
+fn a_command_has_no_second_definition() {
+    for line in [
+        "why a",
+        "spm",
+        "store check",
+        "site fencing test a",
+        "custom-role list",
+        "rehearse maintenance a",
+        "user set a --disable",
+    ] {
+        assert!(parse(&format!("quorate {line}")).is_err_and(|error| error.use_stderr()), "{line}");
     }
-    assert!(matches!(command("fencing add a b --agent c"), Command::Fencing(FencingCommand::Add(_))));
-    assert!(matches!(command("fencing remove a b"), Command::Fencing(FencingCommand::Remove { .. })));
-    assert!(matches!(command("fencing test a"), Command::Fencing(FencingCommand::Test { .. })));
 }

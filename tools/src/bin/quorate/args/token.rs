@@ -20,7 +20,7 @@ pub enum TokenCommand {
         #[arg(long, value_name = "DURATION", default_value = "3h", value_parser = parse_duration)]
         ttl: std::time::Duration,
         /// Description of the token
-        #[arg(long = "description", alias = "note", value_name = "TEXT", default_value = "")]
+        #[arg(long = "description", value_name = "TEXT", default_value = "")]
         note: String,
     },
     /// List tokens, without their secrets
@@ -39,6 +39,5 @@ pub enum TokenCommand {
     ///
     /// This also signs out the browsers that signed in with it.
     #[command(after_help = "Example:\n  quorate token delete 17")]
-    #[command(name = "delete", alias = "revoke")]
-    Revoke { id: u64 },
+    Delete { id: u64 },
 }

@@ -16,8 +16,7 @@ pub enum UserCommand {
     Show { name: String },
     /// Create a user; fails if the name exists
     #[command(after_help = "Example:\n  quorate user create alice --password --full-name 'Alice Kim' --group ops")]
-    #[command(name = "create", alias = "add")]
-    Add(UserArgs),
+    Create(UserArgs),
     /// Create or update a user
     ///
     /// When it creates a user, it warns if an existing user has a similar name. For an unknown user who has no role, it
@@ -37,7 +36,7 @@ pub enum UserCommand {
         #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = parse_duration)]
         ttl: Duration,
         /// Description of the token
-        #[arg(long = "description", alias = "note", value_name = "TEXT", default_value = "")]
+        #[arg(long = "description", value_name = "TEXT", default_value = "")]
         note: String,
     },
     /// Manage two-factor authentication with an authenticator app (TOTP)
@@ -45,8 +44,7 @@ pub enum UserCommand {
     Totp(super::TotpCommand),
     /// Delete a user with their roles and tokens
     #[command(after_help = "Example:\n  quorate user delete alice")]
-    #[command(name = "delete", alias = "remove")]
-    Remove { user: String },
+    Delete { user: String },
 }
 
 #[derive(Debug, Args)]
@@ -68,12 +66,8 @@ pub struct UserArgs {
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
     /// Allow the user to sign in; `false` also ends their sessions and tokens
-    #[arg(long, conflicts_with_all = ["disable", "enable"])]
+    #[arg(long)]
     pub enabled: Option<bool>,
-    #[arg(long, conflicts_with = "enable", hide = true)]
-    pub disable: bool,
-    #[arg(long, hide = true)]
-    pub enable: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -167,8 +161,7 @@ pub enum DirectoryCommand {
     },
     /// Delete a directory, its users, and the roles of its users and groups
     #[command(after_help = "Example:\n  quorate directory delete corp")]
-    #[command(name = "delete", alias = "remove")]
-    Remove { name: String },
+    Delete { name: String },
 }
 
 #[derive(Debug, Args)]

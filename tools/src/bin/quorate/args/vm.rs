@@ -7,7 +7,7 @@ use hostd_api::spec::DiskBody;
 use statemachine::state::Nic;
 
 use super::{
-    CaptureArgs, ChangeArgs, CreateArgs, DuplicateArgs, NicArgs, ShutdownWait, Wait, parse_disk, parse_duration,
+    CaptureArgs, ChangeArgs, CreateArgs, DuplicateArgs, NicArgs, ShutdownArgs, parse_disk, parse_duration,
     parse_memory_mib, parse_nic,
 };
 
@@ -31,7 +31,7 @@ pub enum VmCommand {
   quorate vm create web2 --template debian-13 --instance-type medium --start
   quorate vm create old1 --disk id=root,path=/srv/vm/old1.qcow2,format=qcow2 --memory 2GiB --start
   quorate vm create web1 --kernel /srv/vm/vmlinuz --initrd /srv/vm/initrd.img --vcpus 2 --memory 1GiB \\
-      --disk id=root,path=/srv/vm/web1.raw --cmdline 'console=ttyS0 root=/dev/vda1' --start --wait
+      --disk id=root,path=/srv/vm/web1.raw --cmdline 'console=ttyS0 root=/dev/vda1' --start
   quorate vm create win1 --os windows --clock-offset +09:00 --disk id=root,path=/srv/vm/win1.qcow2,format=qcow2 --memory 4GiB
   quorate vm create web3 --image debian-13.qcow2 --nic id=lan,bridge=br0 \\
       --user admin --ssh-key ~/.ssh/id_ed25519.pub --address lan=192.0.2.5/24 --gateway lan=192.0.2.1
@@ -49,9 +49,8 @@ pub enum VmCommand {
     /// A NIC loses its MAC address if you give that to another NIC; to get a generated address, remove the NIC and add
     /// it again. A device loses its slot if that is no longer free or the machine type lacks it.
     ///
-    /// The definition, the metadata (description, comment, tags, delete protection) and the cluster change in this
-    /// order, in separate requests. If a later one is rejected, the command lists the changes that were applied. A
-    /// restore does not revert the metadata, and clones, templates and `vm export` do not copy it.
+    /// The definition, the metadata (description, comment, tags, delete protection) and the cluster change together, or
+    /// not at all. A restore does not revert the metadata, and clones, templates and `vm export` do not copy it.
     #[command(
         after_help = "--disk, --nic and --cdrom replace the whole list: devices that are not repeated are detached.
 To add or remove one disk or NIC, use `quorate vm hotplug` and `quorate vm hotunplug`.
@@ -62,8 +61,7 @@ Examples:
   quorate vm set web1 --memory 2GiB --run-strategy always
   quorate vm set web1 --disk id=root,path=disk:web1-root --disk id=data,path=disk:data1,iops=500 --dry-run"
     )]
-    #[command(name = "set", alias = "change")]
-    Change(Box<ChangeArgs>),
+    Set(Box<ChangeArgs>),
     /// List VMs
     ///
     /// The column `CLUSTER` appears if the VMs are in several clusters, and `TAGS` if any has a tag.
@@ -97,10 +95,10 @@ Examples:
     Show { vm: String },
     /// Start a VM, or resume it; the scheduler chooses the host
     ///
-    /// If a storage job locks the VM or one of its disks, the command names the job and succeeds; the VM starts when
-    /// the job ends. --wait returns when the VM is `Up`, and fails with the cause if the guest exits first.
+    /// If a storage job locks the VM or one of its disks, the command names the job, and the VM starts when the job
+    /// ends. The command returns when the VM is `Up`, and fails with the cause if the guest exits first.
     #[command(after_help = "Examples:
-  quorate vm start web1 --wait
+  quorate vm start web1
   quorate vm start web1 --cdrom disk:rescue.iso --boot-order CD1,root  # run once: the definition does not change")]
     Start {
         #[arg(required = true, value_name = "VM")]
@@ -118,14 +116,12 @@ Examples:
         /// Missing drives are added, and further drives keep their media.
         #[arg(long, value_name = "PATH")]
         cdrom: Vec<String>,
-        #[command(flatten)]
-        wait: Wait,
     },
     /// Shut down a VM with the ACPI power button, or force it off
     ///
     /// If the guest does not shut down in time, by default 60 seconds, the stop fails and the guest keeps running.
     #[command(
-        after_help = "Examples:\n  quorate vm stop web1 --wait\n  quorate vm stop db1 --wait --timeout 10m\n  quorate vm stop web1 --power-off"
+        after_help = "Examples:\n  quorate vm stop web1\n  quorate vm stop db1 --timeout 10m\n  quorate vm stop web1 --power-off"
     )]
     Stop {
         #[arg(required = true, value_name = "VM")]
@@ -134,36 +130,34 @@ Examples:
         #[arg(long)]
         power_off: bool,
         #[command(flatten)]
-        wait: ShutdownWait,
+        shutdown: ShutdownArgs,
     },
     /// Shut down a VM with the ACPI power button and start it again, which applies its pending changes
     ///
     /// The VM may start on another host, and its run-once settings end. The reboot is rejected if no host could start
     /// the VM, and `vm stop` cancels it. It fails if the guest does not shut down in time. To restart only the
     /// operating system, as a VM of a stateless pool must, use `quorate guest reboot`.
-    #[command(after_help = "Examples:\n  quorate vm reboot web1\n  quorate vm reboot web1 web2 --wait")]
+    #[command(after_help = "Examples:\n  quorate vm reboot web1\n  quorate vm reboot web1 web2 --no-wait")]
     #[command(alias = "restart")]
     Reboot {
         #[arg(required = true, value_name = "VM")]
         vms: Vec<String>,
         #[command(flatten)]
-        wait: ShutdownWait,
+        shutdown: ShutdownArgs,
     },
     #[command(flatten)]
     Action(VmAction),
     /// Live-migrate a running VM, including its local disks, to another host
     ///
     /// Without --to, the scheduler chooses the host. A host has at most two outgoing and two incoming migrations, and
-    /// a cluster five, or one for each host if that is more. --wait fails if the VM stays on its source host.
-    #[command(after_help = "Examples:\n  quorate vm migrate web1 --wait\n  quorate vm migrate web1 --to n2")]
+    /// a cluster five, or one for each host if that is more. The command fails if the VM stays on its source.
+    #[command(after_help = "Examples:\n  quorate vm migrate web1\n  quorate vm migrate web1 --to n2")]
     Migrate {
         #[arg(required = true, value_name = "VM")]
         vms: Vec<String>,
         /// Destination host
         #[arg(long, alias = "host", value_name = "HOST")]
         to: Option<String>,
-        #[command(flatten)]
-        wait: Wait,
     },
     /// Make a stopped VM use a host's own files for the disks that are specified by path
     ///
@@ -180,22 +174,19 @@ Examples:
     },
     /// Suspend a running VM to a file on its host; `start` resumes it
     ///
-    /// The file is in `asleep` under hostd's data directory, and the disks stay reserved. --wait fails if the VM keeps
-    /// running.
+    /// The file is in `asleep` under hostd's data directory, and the disks stay reserved. The command fails if the VM
+    /// keeps running.
     ///
     /// The VM resumes on the same host. If that fails, for example under a different kernel, the file is kept and `vm
     /// show` gives the reason. `vm stop --power-off` discards the saved memory.
-    #[command(after_help = "Example:\n  quorate vm suspend web1 --wait && quorate vm start web1 --wait")]
+    #[command(after_help = "Example:\n  quorate vm suspend web1 && quorate vm start web1")]
     Suspend {
         #[arg(required = true, value_name = "VM")]
         vms: Vec<String>,
-        #[command(flatten)]
-        wait: Wait,
     },
     /// Add disks and NICs to a VM; they are hot-plugged if it is running
-    #[command(after_help = "Example:\n  quorate vm hotplug web1 --disk id=data,path=/srv/vm/data.raw --wait")]
-    #[command(name = "hotplug", alias = "plug")]
-    Plug {
+    #[command(after_help = "Example:\n  quorate vm hotplug web1 --disk id=data,path=/srv/vm/data.raw")]
+    Hotplug {
         vm: String,
         /// Disk to add, as for `vm create`
         #[arg(long, value_name = "DISK", value_parser = parse_disk, required_unless_present = "nic")]
@@ -203,22 +194,17 @@ Examples:
         /// NIC to add, as for `vm create`
         #[arg(long, value_name = "NIC", value_parser = parse_nic)]
         nic: Vec<Nic>,
-        #[command(flatten)]
-        wait: Wait,
     },
     /// Remove disks and NICs from a VM; a running guest must release them. Disks are not deleted
     ///
     /// The devices also leave the boot order. A later `vm hotplug` does not remember their options, such as a MAC
-    /// address or serial number, so the command prints them. --wait returns when the guest has released the devices.
-    #[command(after_help = "Example:\n  quorate vm hotunplug web1 data --wait")]
-    #[command(name = "hotunplug", alias = "unplug")]
-    Unplug {
+    /// address or serial number, so the command prints them. It returns when the guest has released the devices.
+    #[command(after_help = "Example:\n  quorate vm hotunplug web1 data")]
+    Hotunplug {
         vm: String,
         /// IDs of disks and NICs
         #[arg(required = true, value_name = "DEVICE")]
         devices: Vec<String>,
-        #[command(flatten)]
-        wait: Wait,
     },
     /// Set the link of a NIC up or down, as if its cable were plugged or pulled; kept across restarts
     #[command(after_help = "Example:\n  quorate vm link web1 net0 down")]
@@ -283,11 +269,10 @@ Examples:
     #[command(after_help = "Examples:\n  \
          quorate vm vnc web1                        # opens remote-viewer, if installed\n  \
          quorate vm vnc web1 --screenshot web1.png")]
-    #[command(name = "vnc", alias = "screen")]
-    Screen {
+    Vnc {
         vm: String,
         /// Save a PNG screenshot instead of opening a viewer
-        #[arg(long = "screenshot", alias = "picture", value_name = "FILE")]
+        #[arg(long = "screenshot", value_name = "FILE")]
         picture: Option<PathBuf>,
     },
     /// Print the stored output of a VM's serial console, also of earlier runs and hosts
@@ -347,11 +332,18 @@ Examples:
     #[command(after_help = "Example:\n  quorate vm export web1 web1.ova")]
     Export { vm: String, file: PathBuf },
     /// Delete a stopped VM with its snapshots and the disks created with it; other disks and paths are kept
-    #[command(after_help = "Example:\n  quorate vm stop web1 --wait && quorate vm delete web1")]
+    #[command(after_help = "Example:\n  quorate vm stop web1 && quorate vm delete web1")]
     Delete {
         #[arg(required = true, value_name = "VM")]
         vms: Vec<String>,
     },
+    /// Explain a VM's placement, or why it cannot be placed
+    ///
+    /// For a waiting VM, it shows which filter excludes each host now, and each storage job that the start waits for.
+    /// For a stopped VM, it shows the placement of an earlier run, and with a role on the site, why a start would be
+    /// rejected now.
+    #[command(after_help = "Examples:\n  quorate vm why web1\n  quorate vm why web1 --at 812")]
+    Why { vm: String },
 }
 
 // Verbs that take only VMs and do not wait. `commands/vm.rs` runs all of them in the same way. This is no doc comment,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::{MachineArgs, MetadataArgs, OriginArgs, SchedulingArgs, Strategy, Wait};
+use super::{MachineArgs, MetadataArgs, OriginArgs, SchedulingArgs, Strategy, parse_duration};
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
@@ -42,9 +42,9 @@ pub struct CreateArgs {
     /// Start the VM after creating it
     #[arg(long)]
     pub start: bool,
-    /// With --start: wait until it runs
-    #[command(flatten)]
-    pub wait: Wait,
+    /// With --start, stop waiting for the start after this time, with exit code 5
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration, requires = "start")]
+    pub timeout: std::time::Duration,
     // clap applies the help heading of a flattened group to every field after it, so general options come first.
     #[command(flatten)]
     pub machine: MachineArgs,

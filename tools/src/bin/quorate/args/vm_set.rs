@@ -47,7 +47,7 @@ pub struct ChangeArgs {
     #[command(flatten)]
     pub scheduling: SchedulingArgs,
     /// Remove the cloud-init configuration
-    #[arg(long = "no-cloud-init", alias = "no-first-boot")]
+    #[arg(long = "no-cloud-init")]
     #[arg(conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "dns_search", "user_data"])]
     #[arg(help_heading = "Cloud-init")]
     pub no_first_boot: bool,

@@ -29,8 +29,7 @@ pub enum WebhookCommand {
     Set(WebhookArgs),
     /// Delete a webhook
     #[command(after_help = "Example:\n  quorate webhook delete chat")]
-    #[command(name = "delete", alias = "remove")]
-    Remove { name: String },
+    Delete { name: String },
     /// Resend past events
     #[command(after_help = "Example:\n  quorate webhook resend chat --after 812")]
     Resend {

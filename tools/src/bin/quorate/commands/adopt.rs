@@ -10,11 +10,10 @@ use statemachine::state::{ExitReason, VmSpec};
 use statemachine::storage::{DISK_PREFIX, LUN_PREFIX};
 
 use super::{Context, job};
-use crate::args::Follow;
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn run(context: &Context, vm: &str, storage: Option<String>, follow: Follow) -> Result<(), Failure> {
+pub async fn run(context: &Context, vm: &str, storage: Option<String>) -> Result<(), Failure> {
     let before = context.client.vm(vm, None).await?.item;
     let warning = missing_variables(&before, context.is_local);
     let result = context.client.post::<WriteResponse>(&["v1", "vms", vm, "adopt"], &DiskAdopt { storage }).await;
@@ -26,9 +25,9 @@ pub async fn run(context: &Context, vm: &str, storage: Option<String>, follow: F
     }
     let response = result?;
     let keep_listed = format!("keep every file that `quorate vm show {vm}` still lists, and those of other VMs");
-    if follow.no_wait {
+    if context.waiting.no_wait {
         output::advise(context.format, &format!("when the job is done, {keep_listed}"));
-        return job::finish(context, &response, follow, "").await;
+        return job::finish(context, &response, "").await;
     }
     job::wait(context, response.seq).await?;
     // The job is done, so a failed read does not fail the command.

@@ -28,7 +28,7 @@ pub async fn run(context: &Context, command: AffinityCommand) -> Result<(), Fail
                 &format!("affinity group {} created (seq {})", body.name, response.seq),
             )
         }
-        AffinityCommand::Change { group, rename, rules, add_vm, remove_vm, add_host, remove_host } => {
+        AffinityCommand::Set { group, rename, rules, add_vm, remove_vm, add_host, remove_host } => {
             let patch = AffinityGroupPatch {
                 name: rename,
                 priority: rules.priority,
@@ -48,15 +48,11 @@ pub async fn run(context: &Context, command: AffinityCommand) -> Result<(), Fail
         }
         AffinityCommand::Show { name } => super::listed::show::<AffinityGroupView>(context, &name).await,
         AffinityCommand::List => output::show(context.format, &client.affinity_groups().await?),
-        AffinityCommand::Violations | AffinityCommand::Status => {
+        AffinityCommand::Violations => {
             let groups = client.affinity_groups().await?;
             let (applied_seq, status) = (groups.applied_seq, AffinityStatus::of(groups));
-            if matches!(command, AffinityCommand::Status) {
-                output::show(context.format, &status)?;
-            } else {
-                let list = List { applied_seq, items: Vec::from_iter(&status.0) };
-                output::done(context.format, &list, status.table().trim_end())?;
-            }
+            let list = List { applied_seq, items: Vec::from_iter(&status.0) };
+            output::done(context.format, &list, status.table().trim_end())?;
             match status.0.is_empty() {
                 true => Ok(()),
                 false => Err(Failure::OperationFailed(
@@ -64,7 +60,7 @@ pub async fn run(context: &Context, command: AffinityCommand) -> Result<(), Fail
                 )),
             }
         }
-        AffinityCommand::Remove { group } => {
+        AffinityCommand::Delete { group } => {
             let response = client.affinity_group_remove(&group).await?;
             output::done(context.format, &response, &format!("affinity group {group} deleted (seq {})", response.seq))
         }

@@ -17,7 +17,7 @@ use statemachine::backup::BackupTiming;
 use super::job::{self, JobSummary, confirm};
 use super::{Context, backup_choice, backup_group, backup_ledger, backup_object, repository};
 use crate::args::{
-    BackupCommand, BackupRestoreArgs, BackupScheduleArgs, BackupScheduleCommand, FollowTask, InRepository, unique_pairs,
+    BackupCommand, BackupRestoreArgs, BackupScheduleArgs, BackupScheduleCommand, InRepository, unique_pairs,
 };
 use crate::exit::Failure;
 use crate::output::{self, Show};
@@ -27,26 +27,26 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
     match command {
         BackupCommand::Status => {
             let status: Item<BackupStatus> = client.get(&["v1", "backup-status"], &()).await?;
-            // Only users with a role on the site see the copy jobs, and a hostd of release 0.3 has none.
+            // Only users with a role on the site see the copy jobs.
             let copies = repository::list_settings(context).await.map(|it| output::copy_jobs(&it.items));
             let objects = output::backup_objects(&backup_object::status(context).await?);
             let text = format!("{}{objects}{}", status.table(), copies.unwrap_or_default());
             output::done(format, &status, text.trim_end())
         }
-        BackupCommand::Create { vm, others, group: true, place, full, follow, .. } => {
+        BackupCommand::Create { vm, others, group: true, place, full, .. } => {
             let body = BackupGroupCreate { vms: [vec![vm], others].concat(), repository: place.repository, full };
-            backup_group::create(context, body, follow).await
+            backup_group::create(context, body).await
         }
-        BackupCommand::Create { vm, kind, place, follow, .. } if kind != BackupKind::Vm => {
+        BackupCommand::Create { vm, kind, place, .. } if kind != BackupKind::Vm => {
             let response = backup_object::create(context, kind, &vm, place.repository).await?;
-            finish(context, &response, follow).await
+            finish(context, &response).await
         }
-        BackupCommand::Create { vm, place, full, follow, .. } => {
+        BackupCommand::Create { vm, place, full, .. } => {
             let mut body = BackupCreateRequest::from(BackupCreate { repository: place.repository });
             body.full = full;
             let response = client.post(&["v1", "vms", &vm, "backups"], &body).await?;
             warn_of_excluded_disks(context, &vm).await?;
-            finish(context, &response, follow).await
+            finish(context, &response).await
         }
         BackupCommand::List { vm, repository, removed, group } => {
             backup_ledger::list(context, vm, repository, removed, group).await
@@ -59,17 +59,18 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             let response = client.patch(&path, &BackupPatch { note, protected }).await?;
             confirm(context, &response, &format!("backup {backup} updated"))
         }
-        BackupCommand::Verify { backup, place, follow } => {
+        BackupCommand::Verify { backup, place } => {
             let path = ["v1", "repositories", &repository_of(context, place).await?, "backups", &backup, "verify"];
             let response = client.post(&path, &EmptyBody {}).await?;
-            finish_with(context, &response, follow, Some(&format!("backup {backup} verified, no damage"))).await
+            finish_with(context, &response, Some(&format!("backup {backup} verified, no damage"))).await
         }
         BackupCommand::Restore(args) if args.kind != BackupKind::Vm => backup_object::restore(context, args).await,
         BackupCommand::Restore(args) => restore(context, args).await,
-        BackupCommand::Resume { vm, follow } => {
+        BackupCommand::Resume { vm } => {
             let response = client.post(&["v1", "vms", &vm, "resume-restore"], &EmptyBody {}).await?;
-            job::finish(context, &response, follow, &format!("the live restore of VM {vm} is complete")).await
+            job::finish(context, &response, &format!("the live restore of VM {vm} is complete")).await
         }
+        BackupCommand::Repository(command) => repository::run(context, command).await,
         BackupCommand::Drill(args) => super::drill::run(context, args).await,
         BackupCommand::Delete { backup, place } => {
             let path = ["v1", "repositories", &repository_of(context, place).await?, "backups", &backup];
@@ -168,14 +169,14 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         }
     };
     if args.backup.is_none() && args.group.is_none() {
-        backup = backup_choice::newest(context, &backups.items, &backup, args.repository.clone()).await?;
+        backup = backup_choice::newest(context, &backup, args.repository.clone()).await?;
         backup_choice::check_project(context, &backup).await?;
     }
     if args.salvage {
         backup = backup_ledger::salvage(context, &backup).await?;
     }
     notes.iter().for_each(|note| output::warn(&format!("warning: {}", printable(note))));
-    let BackupRestoreArgs { vm, copy, keep_tpm, overwrite, disk, storage, cluster, network, live, follow, .. } = args;
+    let BackupRestoreArgs { vm, copy, keep_tpm, overwrite, disk, storage, cluster, network, live, .. } = args;
     let (mode, name) = match copy {
         Some(name) => (RestoreMode::Copy, name),
         None if overwrite => (RestoreMode::Overwrite, vm),
@@ -204,16 +205,13 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         output::advise(context.format, &printable(&advice));
     }
     let state = if live { "it no longer depends on the repository" } else { "it is stopped" };
-    job::finish(context, &write, follow, &printable(&format!("VM {name} restored from backup {id} of {at}; {state}")))
-        .await
+    job::finish(context, &write, &printable(&format!("VM {name} restored from backup {id} of {at}; {state}"))).await
 }
 
 #[derive(Serialize)]
 struct ScheduleRequest {
     #[serde(flatten)]
     body: BackupScheduleBody,
-    /// Hosts of earlier releases reject the field.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     group: bool,
 }
 
@@ -244,18 +242,13 @@ async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(),
 }
 
 /// Completes a command that ordered a task.
-pub async fn finish(context: &Context, response: &WriteResponse, options: FollowTask) -> Result<(), Failure> {
-    finish_with(context, response, options, None).await
+pub async fn finish(context: &Context, response: &WriteResponse) -> Result<(), Failure> {
+    finish_with(context, response, None).await
 }
 
 /// `done` replaces the description of the task's result.
-pub async fn finish_with(
-    context: &Context,
-    response: &WriteResponse,
-    options: FollowTask,
-    done: Option<&str>,
-) -> Result<(), Failure> {
-    if options.no_wait {
+pub async fn finish_with(context: &Context, response: &WriteResponse, done: Option<&str>) -> Result<(), Failure> {
+    if context.waiting.no_wait {
         let queued = format!("backup task {0} queued; follow it with `quorate backup wait {0}`", response.seq);
         return output::done(context.format, response, &queued);
     }
@@ -264,14 +257,9 @@ pub async fn finish_with(
 }
 
 /// A copy is the first step of its repository's retention task, whose description does not mention it.
-pub async fn finish_copy(
-    context: &Context,
-    response: &WriteResponse,
-    options: FollowTask,
-    repository: &str,
-) -> Result<(), Failure> {
-    if options.no_wait {
-        return finish(context, response, options).await;
+pub async fn finish_copy(context: &Context, response: &WriteResponse, repository: &str) -> Result<(), Failure> {
+    if context.waiting.no_wait {
+        return finish(context, response).await;
     }
     let task = wait_as(context, response.seq.0, Some(response.seq), |it| format!("copy to {}", it.repository)).await?;
     let done = format!("repository {repository} has all copies that its retention keeps");

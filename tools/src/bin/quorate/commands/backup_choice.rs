@@ -111,26 +111,11 @@ pub fn by_prefix(mut backups: Vec<BackupView>, vm: &str, prefix: &str) -> Result
     }
 }
 
-/// The backup with the VM's real state at the time of `last`, which is one of `listed`. Never falls back from a damaged
+/// The backup with the VM's real state at the time of `last`. Never falls back from a damaged
 /// backup to an older one, because that would silently lose more data.
-pub async fn newest(
-    context: &Context,
-    listed: &[BackupView],
-    last: &BackupView,
-    repository: Option<String>,
-) -> Result<BackupView, Failure> {
+pub async fn newest(context: &Context, last: &BackupView, repository: Option<String>) -> Result<BackupView, Failure> {
     let query = NewestBackupQuery { vm_id: last.vm_id.clone(), repository, before: Some(last.at) };
-    let has_one_site = listed.iter().all(|it| it.vm_id != last.vm_id || it.site == last.site);
-    let chosen = match context.client.newest_backup(&query).await {
-        // A hostd of release 0.3 lacks the route.
-        Err(error) if error.is_not_found() && has_one_site => Some(last.clone()),
-        Err(error) if error.is_not_found() => {
-            let vm = printable(&last.vm);
-            let why = format!("VM {vm} has backups of several sites, which this hostd cannot compare; use --backup");
-            return Err(Failure::Usage(why));
-        }
-        response => response?.items.pop(),
-    };
+    let chosen = context.client.newest_backup(&query).await?.items.pop();
     let vm = printable(&last.vm);
     let see = format!("see `quorate backup list {vm}`");
     let chosen = chosen.ok_or_else(|| Failure::NotFound(format!("the backup of VM {vm} was just removed; {see}")))?;

@@ -9,17 +9,16 @@ use hostd_api::write::WriteResponse;
 use statemachine::names;
 
 use super::{Context, backup};
-use crate::args::FollowTask;
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn create(context: &Context, body: BackupGroupCreate, follow: FollowTask) -> Result<(), Failure> {
+pub async fn create(context: &Context, body: BackupGroupCreate) -> Result<(), Failure> {
     let response: WriteResponse = context.client.post(&["v1", "backup-groups"], &body).await?;
     for vm in &body.vms {
         backup::warn_of_excluded_disks(context, vm).await?;
     }
     let (id, min_seq) = (response.seq.to_string(), Some(response.seq));
-    if follow.no_wait {
+    if context.waiting.no_wait {
         let queued = format!("backup group {id} queued; follow it with `quorate backup tasks`");
         return output::done(context.format, &response, &queued);
     }

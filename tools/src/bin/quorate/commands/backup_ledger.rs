@@ -1,7 +1,7 @@
 //! The commands that list and show backups, and the salvage of a damaged one.
 
 use hostd_api::backup::{
-    BackupDetails, BackupGap, BackupKind, BackupQuery, BackupView, LedgerEntryView, LedgerQuery, RetentionQuery,
+    BackupDetails, BackupGap, BackupKind, BackupView, LedgerEntryView, LedgerQuery, RetentionQuery,
 };
 use hostd_api::read::{Item, List};
 use hostd_api::vm::EmptyBody;
@@ -15,14 +15,8 @@ use super::{Context, backup, backup_group, backup_object};
 use crate::exit::Failure;
 use crate::output::{self, Show};
 
-/// A hostd of release 0.3 has no ledger.
 async fn read(context: &Context, repository: &str, query: &LedgerQuery) -> Result<List<LedgerEntryView>, ClientError> {
-    let result = context.client.get_from_repository(&["v1", "repositories", repository, "ledger"], query).await;
-    if query.removed.is_some() || !result.as_ref().is_err_and(ClientError::is_not_found) {
-        return result;
-    }
-    let List { applied_seq, items } = context.client.backups(repository, &BackupQuery { vm: query.vm.clone() }).await?;
-    Ok(List { applied_seq, items: items.into_iter().map(LedgerEntryView::from).collect() })
+    context.client.get_from_repository(&["v1", "repositories", repository, "ledger"], query).await
 }
 
 /// By time. A repository that fails does not hide the backups in the others, so its error is returned separately.

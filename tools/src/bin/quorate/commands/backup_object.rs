@@ -13,18 +13,14 @@ use statemachine::backup::BackupObject;
 use statemachine::names;
 
 use super::{Context, backup_ledger, job};
-use crate::args::{BackupRestoreArgs, Follow, RestoreLostArgs};
+use crate::args::{BackupRestoreArgs, RestoreLostArgs};
 use crate::exit::Failure;
 use crate::output;
 
 const CHOOSE_ONE: &str = "choose one from `quorate backup list` with `backup restore --backup`";
 
-/// Empty for a hostd of release 0.3.
 pub async fn status(context: &Context) -> Result<Vec<ObjectBackupStatus>, Failure> {
-    match context.client.get::<List<ObjectBackupStatus>>(&["v1", "backup-objects"], &()).await {
-        Err(error) if error.is_not_found() => Ok(Vec::new()),
-        listed => Ok(listed?.items),
-    }
+    Ok(context.client.get::<List<ObjectBackupStatus>>(&["v1", "backup-objects"], &()).await?.items)
 }
 
 pub async fn create(
@@ -71,7 +67,7 @@ pub async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), F
     let what = format!("{} {restored}", args.kind.noun());
     let mode = if args.copy.is_some() { RestoreMode::Copy } else { RestoreMode::Recreate };
     let body = BackupRestore { mode, name: args.copy, storage: args.storage, ..BackupRestore::default() };
-    submit(context, &what, &backup, &body, args.follow).await
+    submit(context, &what, &backup, &body).await
 }
 
 /// The object that has the name now, even if it is lost. The name of a template alone means its newest version.
@@ -154,21 +150,15 @@ pub async fn restore_lost(
         return Ok(());
     };
     let body = BackupRestore { mode: RestoreMode::Lost, storage: args.storage.clone(), ..BackupRestore::default() };
-    submit(context, what, &backup, &body, context.waiting.follow()).await
+    submit(context, what, &backup, &body).await
 }
 
-async fn submit(
-    context: &Context,
-    what: &str,
-    backup: &BackupView,
-    body: &BackupRestore,
-    follow: Follow,
-) -> Result<(), Failure> {
+async fn submit(context: &Context, what: &str, backup: &BackupView, body: &BackupRestore) -> Result<(), Failure> {
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
     let RestoreResponse { write, warnings } = job::post_after_merges(context, &path, body).await?;
     warnings.iter().for_each(|warning| output::warn(&printable(&format!("warning: {what}: {warning}"))));
     let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
-    job::finish(context, &write, follow, &printable(&format!("{what} restored from backup {id} of {at}"))).await
+    job::finish(context, &write, &printable(&format!("{what} restored from backup {id} of {at}"))).await
 }
 
 fn by_prefix(mut entries: Vec<LedgerEntryView>, what: &str, prefix: &str) -> Result<BackupView, Failure> {

@@ -202,7 +202,7 @@ async fn choose_backup(
             let until = args.before.map(|time| format!(" up to {}", moment(time))).unwrap_or_default();
             let last = backups.iter().rfind(|it| args.before.is_none_or(|time| it.at <= time));
             let last = last.ok_or_else(|| Failure::NotFound(format!("it has no backup{until}")))?;
-            let newest = backup_choice::newest(context, &backups, last, args.repository.clone()).await?;
+            let newest = backup_choice::newest(context, last, args.repository.clone()).await?;
             backup_choice::check_project(context, &newest).await?;
             newest
         }
@@ -222,5 +222,5 @@ async fn restore_from(
     warnings.iter().for_each(|warning| output::warn(&printable(&format!("warning: VM {name}: {warning}"))));
     let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
     let done = format!("the disks of VM {name} are restored from backup {id} of {at}");
-    job::finish(context, &write, context.waiting.follow(), &printable(&done)).await
+    job::finish(context, &write, &printable(&done)).await
 }

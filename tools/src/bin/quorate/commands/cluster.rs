@@ -1,8 +1,8 @@
 //! `quorate cluster ...` and `quorate quota ...`.
 
 use hostd_api::cluster::{ClusterPatch, ClusterView};
-use hostd_api::inventory::{ClusterBody, ClusterChoice, QuotaView};
-use hostd_api::read::{Consistency, List, ReadQuery};
+use hostd_api::inventory::{ClusterBody, QuotaView};
+use hostd_api::read::List;
 use hostd_api::update::{ClusterUpdate, QuotaPatch};
 use hostd_api::write::WriteResponse;
 use statemachine::command::QuotaChange;
@@ -11,12 +11,11 @@ use statemachine::{ClusterId, names};
 
 use super::Context;
 use super::job::confirm;
-use super::steps::{Steps, is_unknown_route};
 use crate::args::{ClusterCommand, QuotaCommand, Setting};
 use crate::exit::Failure;
 use crate::output;
 
-/// The id of a cluster, for requests that take no name. An id needs no lookup, which an older hostd denies to cluster admins.
+/// The id of a cluster, for requests that take no name.
 pub async fn resolve(context: &Context, typed: &str) -> Result<ClusterId, Failure> {
     if let Ok(id) = typed.parse() {
         return Ok(ClusterId(id));
@@ -27,16 +26,6 @@ pub async fn resolve(context: &Context, typed: &str) -> Result<ClusterId, Failur
             "cannot find cluster {typed}: it does not exist, or you have no role on it; see `quorate cluster list`"
         ))
     })
-}
-
-/// Moves an object of `collection`, which is `hosts` or `vms`.
-pub async fn assign(
-    context: &Context,
-    collection: &str,
-    name: &str,
-    cluster: String,
-) -> Result<WriteResponse, Failure> {
-    Ok(context.client.put(&["v1", collection, name, "cluster"], &ClusterChoice { cluster }).await?)
 }
 
 pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failure> {
@@ -54,27 +43,18 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failu
         ClusterCommand::Set { cluster, rename, settings, scheduling, memory, power_saving, migration } => {
             let mut patch = ClusterPatch { scheduling: scheduling.into_body(), ..ClusterPatch::default() };
             migration.with_defaults().apply(&mut patch.migration);
-            let (body, path) = (settings.into_body(rename), ["v1", "clusters", &cluster, "settings"]);
-            let (memory, memory_path) = (memory.into_patch(), ["v1", "clusters", &cluster, "memory"]);
-            let settings = (body != ClusterBody::default()).then(|| body.clone());
-            let (power_saving, power_path) = (power_saving.into_patch(), ["v1", "clusters", &cluster, "power-saving"]);
-            let update = ClusterUpdate { policies: Some(patch.clone()), memory, power_saving, settings };
-            let combined = async { Ok(client.post(&["v1", "clusters", &cluster, "update"], &update).await?) };
-            let mut steps = Steps::new(context);
-            if patch != ClusterPatch::default() {
-                steps.push("its policies", async { Ok(client.cluster_change(&cluster, &patch).await?) });
+            let body = settings.into_body(rename);
+            let update = ClusterUpdate {
+                policies: (patch != ClusterPatch::default()).then_some(patch),
+                memory: memory.into_patch(),
+                power_saving: power_saving.into_patch(),
+                settings: (body != ClusterBody::default()).then_some(body),
+            };
+            if update == ClusterUpdate::default() {
+                return Err(Failure::Usage("no change specified; see `quorate cluster set --help`".to_owned()));
             }
-            if let Some(memory) = &memory {
-                steps.push("its memory policy", async { Ok(client.patch(&memory_path, memory).await?) });
-            }
-            if let Some(power_saving) = &power_saving {
-                steps.push("its power saving", async { Ok(client.patch(&power_path, power_saving).await?) });
-            }
-            if body != ClusterBody::default() {
-                steps.push("its settings", async { Ok(client.patch(&path, &body).await?) });
-            }
-            let none = || Failure::Usage("no change specified; see `quorate cluster set --help`".to_owned());
-            confirm(context, &steps.run(combined).await?.ok_or_else(none)?, &format!("cluster {cluster} updated"))
+            let response = client.post(&["v1", "clusters", &cluster, "update"], &update).await?;
+            confirm(context, &response, &format!("cluster {cluster} updated"))
         }
         ClusterCommand::Delete { cluster } => confirm(
             context,
@@ -92,9 +72,7 @@ pub async fn quota(context: &Context, command: QuotaCommand) -> Result<(), Failu
             output::show(context.format, &client.get::<List<QuotaView>>(&["v1", "quotas"], &()).await?)
         }
         QuotaCommand::Set { cluster, vcpus, memory, storage } => {
-            // A host of an earlier release replaces all limits, so a stale read would revert one.
-            let latest = ReadQuery { consistency: Some(Consistency::Linearizable), ..ReadQuery::default() };
-            let quotas: List<QuotaView> = client.get(&["v1", "quotas"], &latest).await?;
+            let quotas: List<QuotaView> = client.get(&["v1", "quotas"], &()).await?;
             let id = resolve(context, &cluster).await?;
             let view = quotas.items.iter().find(|view| view.cluster == id);
             let (before, usage) = view.map(|view| (view.limits, view.usage)).unwrap_or_default();
@@ -103,11 +81,8 @@ pub async fn quota(context: &Context, command: QuotaCommand) -> Result<(), Failu
                 memory_mib: memory.map(Setting::value),
                 storage_bytes: storage.map(Setting::value),
             };
-            let (quota, path) = (QuotaChange::from(patch).over(before), ["v1", "clusters", &cluster, "quota"]);
-            let response: WriteResponse = match client.patch(&path, &patch).await {
-                Err(error) if is_unknown_route(&error) => client.put(&path, &quota).await?,
-                result => result?,
-            };
+            let response: WriteResponse = client.patch(&["v1", "clusters", &cluster, "quota"], &patch).await?;
+            let quota = QuotaChange::from(patch).over(before);
             let pairs = [
                 (quota.vcpus, usage.vcpus),
                 (quota.memory_mib, usage.memory_mib),

@@ -16,11 +16,10 @@ use crate::output;
 /// host would choose one of its own, because the disks of a VM are created before its definition names the cluster.
 pub async fn default_storage(context: &Context, cluster: ClusterId) -> Result<Option<String>, Failure> {
     let client = &context.client;
-    let data_centers = match client.get::<List<DataCenterView>>(&["v1", "data-centers"], &()).await {
-        Ok(list) if list.items.len() > 1 => list.items,
-        Err(error) if !error.is_not_found() => return Err(error.into()),
-        _ => return Ok(None),
-    };
+    let data_centers = client.get::<List<DataCenterView>>(&["v1", "data-centers"], &()).await?.items;
+    if data_centers.len() <= 1 {
+        return Ok(None);
+    }
     let name = client.clusters().await?.items.into_iter().find(|it| it.id == cluster).map(|it| it.name);
     let own = data_centers.iter().find(|it| name.as_ref().is_some_and(|name| it.clusters.contains(name)));
     let domains = client.get::<List<DomainView>>(&["v1", "storage"], &()).await?.items.into_iter();

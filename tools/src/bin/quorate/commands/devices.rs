@@ -9,12 +9,11 @@ use statemachine::state::VmSpec;
 
 use super::vm::wait_for;
 use super::{Context, device_changes, device_notes};
-use crate::args::Wait;
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::PollResult;
 
-pub async fn plug(context: &Context, vm: &str, plug: PlugBody, wait: Wait) -> Result<(), Failure> {
+pub async fn plug(context: &Context, vm: &str, plug: PlugBody) -> Result<(), Failure> {
     let ids: Vec<String> =
         plug.disks.iter().map(|disk| disk.id.clone()).chain(plug.nics.iter().map(|nic| nic.id.clone())).collect();
     let added = VmSpecBody { disks: Some(plug.disks.clone()), nics: Some(plug.nics.clone()), ..VmSpecBody::default() };
@@ -23,14 +22,14 @@ pub async fn plug(context: &Context, vm: &str, plug: PlugBody, wait: Wait) -> Re
     let response = device_notes::annotate(context, &added, result.map_err(Failure::from)).await?;
     super::start_blockers::warn_of_paths(context, vm, &added).await;
     let names = ids.join(", ");
-    if !wait.wait {
+    if context.waiting.no_wait {
         return output::done(context.format, &response, &format!("adding {names} to VM {vm} (seq {})", response.seq));
     }
-    wait_for(context, vm, &response, wait, |vm, _| has_all(vm, &ids)).await?;
+    wait_for(context, vm, &response, context.waiting.timeout, |vm, _| has_all(vm, &ids)).await?;
     output::done(context.format, &response, &format!("added {names} to VM {vm} (seq {})", response.seq))
 }
 
-pub async fn unplug(context: &Context, vm: &str, devices: Vec<String>, wait: Wait) -> Result<(), Failure> {
+pub async fn unplug(context: &Context, vm: &str, devices: Vec<String>) -> Result<(), Failure> {
     let patch = VmPatch { unplug: devices.clone(), ..VmPatch::default() };
     // If the VM cannot be read, the write reports why.
     let before = context.client.vm(vm, None).await.map(|shown| shown.item.spec);
@@ -44,14 +43,14 @@ pub async fn unplug(context: &Context, vm: &str, devices: Vec<String>, wait: Wai
     }
     let response = result?;
     let names = devices.join(", ");
-    if !wait.wait {
+    if context.waiting.no_wait {
         return output::done(
             context.format,
             &response,
             &format!("removing {names} from VM {vm} (seq {})", response.seq),
         );
     }
-    wait_for(context, vm, &response, wait, |vm, _| has_none(vm, &devices)).await?;
+    wait_for(context, vm, &response, context.waiting.timeout, |vm, _| has_none(vm, &devices)).await?;
     output::done(context.format, &response, &format!("removed {names} from VM {vm} (seq {})", response.seq))
 }
 

@@ -17,7 +17,7 @@ use statemachine::storage::{Allocation, DiskContent, ImageFormat, JobKind, Store
 use super::job::{confirm, finish};
 use super::upload::ImageFile;
 use super::{Context, adopt, devices, download};
-use crate::args::{DiskCommand, NewSize, Wait};
+use crate::args::{DiskCommand, NewSize};
 use crate::exit::Failure;
 use crate::output;
 
@@ -31,15 +31,15 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             let shown: Item<DiskDetails> = client.get(&["v1", "disks", &disk], &()).await?;
             super::owners::show(context, &shown, &shown.item.disk).await
         }
-        DiskCommand::Create { name, id, disk, follow } => {
+        DiskCommand::Create { name, id, disk } => {
             let response =
                 context.client.post(&["v1", "disks"], &WithId { body: &disk.named(name.clone()), id }).await?;
-            finish(context, &response, follow, &format!("disk {name} created")).await
+            finish(context, &response, &format!("disk {name} created")).await
         }
-        DiskCommand::Copy { original, name, disk, follow } => {
+        DiskCommand::Copy { original, name, disk } => {
             let response =
                 create(context, &DiskRequest { copy_of: Some(original), ..disk.named(name.clone()) }).await?;
-            finish(context, &response, follow, &format!("disk {name} created")).await
+            finish(context, &response, &format!("disk {name} created")).await
         }
         DiskCommand::Upload { file, name, format, checksum, thin, disk } => {
             let image = ImageFile::open(context, &file, format.map(Into::into), checksum.as_ref()).await?;
@@ -60,14 +60,14 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
                 format!("{} now contains disk {disk}; {} downloaded", file.display(), format_size(fetched_bytes));
             output::done(context.format, &serde_json::json!({ "fetched_bytes": fetched_bytes }), &sentence)
         }
-        DiskCommand::Move { disk, domain, follow } => {
+        DiskCommand::Move { disk, domain } => {
             let response = client.post(&["v1", "disks", &disk, "move"], &DiskMove { storage: domain.clone() }).await?;
             if unchanged_disk(context, &response, JobKind::Move, &disk).await.is_some_and(|it| it.storage == domain) {
                 return output::done(context.format, &response, &format!("disk {disk} is already on {domain}"));
             }
-            finish(context, &response, follow, &format!("disk {disk} moved to {domain}")).await
+            finish(context, &response, &format!("disk {disk} moved to {domain}")).await
         }
-        DiskCommand::Resize { disk, size, follow } => {
+        DiskCommand::Resize { disk, size } => {
             let size = match size {
                 NewSize::To(bytes) => bytes,
                 NewSize::By(bytes) => show(context, &disk).await?.item.bytes.saturating_add(bytes),
@@ -77,21 +77,21 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
                 let message = format!("disk {disk} is already {}", format_size(size));
                 return output::done(context.format, &response, &message);
             }
-            finish(context, &response, follow, &format!("disk {disk} resized to {}", format_size(size))).await
+            finish(context, &response, &format!("disk {disk} resized to {}", format_size(size))).await
         }
-        DiskCommand::Sparsify { disk, follow } => {
+        DiskCommand::Sparsify { disk } => {
             let response = client.post(&["v1", "disks", &disk, "sparsify"], &EmptyBody {}).await?;
-            finish(context, &response, follow, &format!("disk {disk} sparsified")).await
+            finish(context, &response, &format!("disk {disk} sparsified")).await
         }
         DiskCommand::Attach { disk, vm, read_only, bus } => {
             attach(context, show(context, &disk).await?.item, &vm, read_only, bus).await
         }
         DiskCommand::Detach { disk, vm } => detach(context, show(context, &disk).await?.item, &vm).await,
-        DiskCommand::Adopt { vm, storage, follow } => adopt::run(context, &vm, storage, follow).await,
-        DiskCommand::Change { disk, backup: Some(is_included), .. } => {
+        DiskCommand::Adopt { vm, storage } => adopt::run(context, &vm, storage).await,
+        DiskCommand::Set { disk, backup: Some(is_included), .. } => {
             set_backup(context, show(context, &disk).await?.item, is_included).await
         }
-        DiskCommand::Change { disk, rename, wipe, backup: None } => confirm(
+        DiskCommand::Set { disk, rename, wipe, backup: None } => confirm(
             context,
             &client.patch(&["v1", "disks", &disk], &DiskPatch { name: rename, wipe }).await?,
             &format!("disk {disk} updated"),
@@ -134,7 +134,7 @@ async fn stays_raw(context: &Context, image: &ImageFile, new: &DiskRequest) -> R
         new.storage.as_ref().is_some_and(|name| *name == domain.name || *name == domain.id.to_string())
     };
     for domain in domains.iter().find(is_named).map_or(&domains[..], std::slice::from_ref) {
-        // An older site lacks the route, and a tenant the right. The disk is then correct, but not thin.
+        // A tenant may not read this setting. The disk is then correct, but not thin.
         let encrypts = super::storage::encryption(context, &domain.name).await.is_ok_and(|it| it.item.by_default);
         if domain.place.is_block() || encrypts {
             return Ok(false);
@@ -194,8 +194,7 @@ async fn attach(
     let id = if is_fit { disk.name.clone() } else { disk.id.to_string()[..Disk::SHORT_SERIAL_BYTES].to_owned() };
     let disks = vec![DiskBody { id, path, read_only, bus: bus.unwrap_or_default(), ..DiskBody::default() }];
     let had_project = super::owners::project_of(context, &disk).await.is_some();
-    devices::plug(context, vm, PlugBody { disks, nics: Vec::new() }, context.waiting.or_timeout(Wait::SHORT_TIMEOUT))
-        .await?;
+    devices::plug(context, vm, PlugBody { disks, nics: Vec::new() }).await?;
     if !had_project && let Some(project) = super::owners::project_of(context, &disk).await {
         let notice = format!("disk {} now belongs to project {project}, even after it is detached", disk.name);
         output::advise(context.format, &notice);
@@ -206,9 +205,7 @@ async fn attach(
 async fn detach(context: &Context, disk: DiskView, vm: &str) -> Result<(), Failure> {
     let (spec, path) = (context.client.vm(vm, None).await?.item.spec, disk.id.path());
     match spec.disks.iter().find(|device| device.path == path) {
-        Some(device) => {
-            devices::unplug(context, vm, vec![device.id.clone()], context.waiting.or_timeout(Wait::SHORT_TIMEOUT)).await
-        }
+        Some(device) => devices::unplug(context, vm, vec![device.id.clone()]).await,
         None if spec.cdroms.contains(&path) => {
             let cdroms =
                 spec.cdroms.iter().map(|image| if *image == path { String::new() } else { image.clone() }).collect();

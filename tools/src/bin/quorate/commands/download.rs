@@ -2,7 +2,6 @@
 
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -185,13 +184,9 @@ pub async fn into(context: &Context, disk: &str, query: &ContentQuery, path: &Pa
         verify(backup, &base, path).await?;
     }
     let part = Part::create(path, source.version.bytes).map_err(failed)?;
-    let fetched_bytes = if frame_io::is_supported(context).await? {
-        let writer = frame_io::Writer::start(&part.file).map_err(failed)?;
-        let fetched = source.fetch_frames(&writer).await;
-        writer.finish().map_err(failed).and(fetched)?
-    } else {
-        source.fetch("download", |at, piece| part.file.write_all_at(piece, at).map_err(failed)).await?
-    };
+    let writer = frame_io::Writer::start(&part.file).map_err(failed)?;
+    let fetched = source.fetch_frames(&writer).await;
+    let fetched_bytes = writer.finish().map_err(failed).and(fetched)?;
     let to = source.version.clone();
     let stored = match backup {
         Some(backup) => backup.apply(part, Update { to, zeros: source.zeros().collect(), data: source.data() }),

@@ -38,7 +38,7 @@ pub async fn run(context: &Context, args: DrillArgs) -> Result<(), Failure> {
         let check = drill_check(args.console_text, args.boot_timeout);
         let body = DrillCreate { repository: args.repository, backup: args.backup, check };
         let response: WriteResponse = client.post(&["v1", "drills", vm], &body).await?;
-        if args.no_wait {
+        if context.waiting.no_wait {
             return confirm(
                 context,
                 &response,

@@ -35,7 +35,7 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
     })?;
     let (vm, moment) =
         (context.client.vm(name, None).await?.item, format!("{SNAPSHOT_PREFIX}{}", jiff::Timestamp::now().as_second()));
-    // A user who may take the snapshot may still not download it. Hosts of earlier releases lack this route.
+    // A user who may take the snapshot may still not download it.
     match context.client.get::<OvfPackage>(&["v1", "vms", name, "ovf"], &()).await {
         Err(ClientError::Problem(problem)) if problem.status == 403 => return Err(ClientError::Problem(problem).into()),
         _ => {}

@@ -10,28 +10,14 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use hostd_api::storage::frames::{self, ALIGNMENT, BufferPool, DATA_MAX_BYTES, Frame, ZERO_BLOCK_BYTES};
-use hostd_client::client::ClientError;
+use hostd_api::storage::frames::{ALIGNMENT, BufferPool, DATA_MAX_BYTES, Frame, ZERO_BLOCK_BYTES};
 use rustix::fs::{OFlags, SeekFrom, seek};
 use rustix::io::Errno;
 use tokio::sync::mpsc;
 
-use super::Context;
 use crate::exit::Failure;
 
 const QUEUE_LENGTH: usize = 4;
-
-/// An older host would not know the routes, and any host may be the one that a request is forwarded to.
-pub async fn is_supported(context: &Context) -> Result<bool, Failure> {
-    if super::project::any_visible(context).await {
-        return Ok(true);
-    }
-    match context.client.status().await {
-        // Every host accepts the plain file, and a denial of the transfer itself names the role that it needs.
-        Err(ClientError::Problem(problem)) if problem.status == 403 => Ok(false),
-        status => Ok(status?.member.is_some_and(|member| member.feature_level >= frames::FEATURE_LEVEL)),
-    }
-}
 
 /// The frames of `range` of an image that starts at `base` in `file`, a batch for each read. Holes are not read.
 pub fn read(file: Arc<File>, base: u64, range: Range<u64>) -> impl Iterator<Item = io::Result<Vec<Frame>>> + Send {

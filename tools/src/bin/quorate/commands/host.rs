@@ -8,26 +8,22 @@ use hostd_api::host_capability::HostCapabilitiesView;
 use hostd_api::read::{Item, List};
 use hostd_api::status::task_alarm_prefix;
 use hostd_api::support::LogLevel;
+use hostd_api::update::HostUpdate;
 use hostd_api::write::WriteResponse;
 use statemachine::Seq;
-use statemachine::state::{Capacity, Host};
+use statemachine::state::Capacity;
 use statemachine::view::HostStatus;
 
-use super::steps::Steps;
 use super::{Context, host_check, host_device, host_network, power};
-use crate::args::{Format, HostCommand, Wait, labels};
+use crate::args::{Format, HostCommand, labels};
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
 
 async fn show(context: &Context, name: &str) -> Result<(), Failure> {
     let host = context.client.host(name, None).await?;
-    let reported = context.client.get::<Item<HostCapabilitiesView>>(&["v1", "hosts", name, "capabilities"], &()).await;
-    let capabilities = match reported {
-        // A host of an earlier release has no such route.
-        Err(error) if error.is_not_found() => Vec::new(),
-        reported => reported?.item.capabilities,
-    };
+    let reported: Item<HostCapabilitiesView> = context.client.get(&["v1", "hosts", name, "capabilities"], &()).await?;
+    let capabilities = reported.item.capabilities;
     output::show(context.format, &output::HostDetails { host: &host, capabilities })?;
     // Alarms have no history.
     if context.format != Format::Table || context.reads_history {
@@ -54,39 +50,34 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
         HostCommand::Set { host, failure_domain, spm_priority, name, address, label, cluster } => {
             let labels = (!label.is_empty()).then(|| labels(label));
             let patch = HostPatch { spm_priority, failure_domain, name, address, labels };
-            let update = hostd_api::update::HostUpdate { settings: Some(patch.clone()), cluster: cluster.clone() };
-            let combined = async { Ok(client.post(&["v1", "hosts", &host, "update"], &update).await?) };
-            let mut steps = Steps::new(context);
-            if let Some(name) = cluster {
-                steps.push("its cluster", super::cluster::assign(context, "hosts", &host, name));
+            let settings = (patch != HostPatch::default()).then_some(patch);
+            if settings.is_none() && cluster.is_none() {
+                return Err(Failure::Usage("no change specified; see `quorate host set --help`".to_owned()));
             }
-            if patch != HostPatch::default() {
-                steps.push("its settings", async { Ok(client.host_change(&host, &patch).await?) });
-            }
-            let none = || Failure::Usage("no change specified; see `quorate host set --help`".to_owned());
-            super::job::confirm(context, &steps.run(combined).await?.ok_or_else(none)?, &format!("host {host} updated"))
+            let response = client.post(&["v1", "hosts", &host, "update"], &HostUpdate { settings, cluster }).await?;
+            super::job::confirm(context, &response, &format!("host {host} updated"))
         }
-        HostCommand::Maintenance { host, wait } => {
+        HostCommand::Maintenance { host } => {
             let response = client.host_maintenance(&host).await?;
-            finish_transition(context, &host, response, HostStatus::Maintenance, wait, "is entering maintenance")
-                .await?;
-            warn_of_quorum(context, &host, wait.wait).await;
+            finish_transition(context, &host, response, HostStatus::Maintenance, "is entering maintenance").await?;
+            warn_of_quorum(context, &host).await;
             Ok(())
         }
-        HostCommand::Activate { host, call_back, wait } => {
+        HostCommand::Activate { host, call_back } => {
             let response = match call_back {
                 true => client.host_call_back(&host).await?,
                 false => client.host_activate(&host).await?,
             };
-            finish_transition(context, &host, response, HostStatus::Up, wait, "is active").await
+            finish_transition(context, &host, response, HostStatus::Up, "is active").await
         }
         HostCommand::Fence { host, is_off } => {
             let response = client.host_fence(&host, &HostFence { is_off }).await?;
             let message = format!("host {host} is fenced; its VMs can restart on other hosts (seq {})", response.seq);
             output::done(context.format, &response, &message)
         }
-        HostCommand::Power { host, action, wait } => power::power(context, &host, action.into(), wait).await,
+        HostCommand::Power { host, action } => power::power(context, &host, action.into()).await,
         HostCommand::Network(command) => host_network::run(context, command).await,
+        HostCommand::Store(command) => super::store::run(context, &command),
         HostCommand::Drain => drain(context).await,
         HostCommand::Log { host } => {
             let lines = client.host_support(&host).await?.log;
@@ -98,7 +89,7 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
                 format!("log level of host {host} changed for {} s; see `quorate host log {host}`", time.as_secs());
             output::done(context.format, &done, &message)
         }
-        HostCommand::Remove { host } => {
+        HostCommand::Delete { host } => {
             let response = client.host_remove(&host).await?;
             if client.status().await.is_ok_and(|status| status.member.is_some_and(|it| it.counts.hosts == 2)) {
                 let warning =
@@ -110,20 +101,17 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
     }
 }
 
-/// Longer than any migration and shutdown timeouts that `hostd.toml` allows.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-
 /// systemd does not restart hostd during a shutdown, so a longer wait would only drain a UPS.
 const HOSTD_RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
 const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// In a site of two hosts, waits until `host`, or else the host of this connection, has passed its vote to the other.
-async fn wait_for_vote(context: &Context, host: Option<&str>, wait: Wait) -> Result<(), Failure> {
+async fn wait_for_vote(context: &Context, host: Option<&str>, timeout: Option<Duration>) -> Result<(), Failure> {
     let client = &context.client;
     let poll = || async move {
         let Some(member) = client.status().await?.member else { return Ok(PollResult::Done(())) };
-        if member.counts.hosts != 2 || member.feature_level < Host::WITNESS_LEVEL {
+        if member.counts.hosts != 2 {
             return Ok(PollResult::Done(()));
         }
         let leaving = match host {
@@ -142,11 +130,11 @@ async fn wait_for_vote(context: &Context, host: Option<&str>, wait: Wait) -> Res
             _ => PollResult::Done(()),
         })
     };
-    wait::until(context.format, wait, "the vote", poll).await
+    wait::until(context.format, timeout, "the vote", poll).await
 }
 
 /// Warns if powering this host off would cost the quorum. A failed query must not fail a command that has succeeded.
-async fn warn_of_quorum(context: &Context, host: &str, has_waited: bool) {
+async fn warn_of_quorum(context: &Context, host: &str) {
     let client = &context.client;
     let (Ok(status), Ok(hosts), Ok(leaving)) =
         (client.status().await, client.hosts().await, client.host(host, None).await)
@@ -160,8 +148,8 @@ async fn warn_of_quorum(context: &Context, host: &str, has_waited: bool) {
     if hosts.items.len() == 1 || 2 * remaining > member.voters.len() {
         return;
     }
-    let warning = match !has_waited && member.voters.len() < 3 && others.len() == 1 {
-        true => format!("host {host} still votes; repeat this with --wait before you power it off"),
+    let warning = match context.waiting.no_wait && member.voters.len() < 3 && others.len() == 1 {
+        true => format!("host {host} still votes; repeat this without --no-wait before you power it off"),
         false => {
             format!("the site has no quorum while host {host} is down; see `quorate host list` before you power it off")
         }
@@ -191,10 +179,9 @@ async fn drain(context: &Context) -> Result<(), Failure> {
             false => PollResult::Pending(left.iter().map(name).collect::<Vec<_>>().join(", ")),
         })
     };
-    let limit = context.waiting.or_timeout(DRAIN_TIMEOUT);
-    let empty = wait::until(context.format, limit, "this host", poll).await?;
+    let empty = wait::until(context.format, context.waiting.timeout, "this host", poll).await?;
     // The shutdown continues in any case, so the vote gets only a short time.
-    if let Err(failure) = wait_for_vote(context, None, Wait { wait: true, timeout: VOTE_TIMEOUT }).await {
+    if let Err(failure) = wait_for_vote(context, None, Some(VOTE_TIMEOUT)).await {
         output::advise(context.format, &format!("the site has no quorum while this host is down: {failure}"));
     }
     output::done(context.format, &empty, "host drained; it is safe to shut down")
@@ -205,26 +192,19 @@ async fn finish_transition(
     host: &str,
     response: WriteResponse,
     status: HostStatus,
-    wait: Wait,
     outcome: &str,
 ) -> Result<(), Failure> {
-    if !wait.wait {
+    if context.waiting.no_wait {
         return output::done(context.format, &response, &format!("host {host} {outcome} (seq {})", response.seq));
     }
-    wait_for(context, host, Some(response.seq), status, wait).await?;
+    wait_for(context, host, Some(response.seq), status).await?;
     if status == HostStatus::Maintenance {
-        wait_for_vote(context, Some(host), wait).await?;
+        wait_for_vote(context, Some(host), context.waiting.timeout).await?;
     }
     output::done(context.format, &response, &format!("host {host} is {status} (seq {})", response.seq))
 }
 
-pub async fn wait_for(
-    context: &Context,
-    host: &str,
-    min_seq: Option<Seq>,
-    status: HostStatus,
-    wait: Wait,
-) -> Result<(), Failure> {
+pub async fn wait_for(context: &Context, host: &str, min_seq: Option<Seq>, status: HostStatus) -> Result<(), Failure> {
     let client = &context.client;
     let poll = || async move {
         let view = client.host(host, min_seq).await?.item;
@@ -239,5 +219,5 @@ pub async fn wait_for(
             false => PollResult::Pending(format!("status is {}", view.status)),
         })
     };
-    wait::until(context.format, wait, &format!("host {host}"), poll).await
+    wait::until(context.format, context.waiting.timeout, &format!("host {host}"), poll).await
 }

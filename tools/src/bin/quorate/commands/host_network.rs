@@ -18,7 +18,7 @@ use statemachine::network::{
 use statemachine::view::HostStatus;
 
 use super::Context;
-use crate::args::{HostNetworkCommand, InterfaceDefinition, NetworkRoleCommand, TrialArgs, Wait, format_interface};
+use crate::args::{HostNetworkCommand, InterfaceDefinition, NetworkRoleCommand, TrialArgs, format_interface};
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
@@ -136,13 +136,11 @@ async fn change(
     &TrialArgs { timeout, discard, skip_checks }: &TrialArgs,
 ) -> Result<(), Failure> {
     let timeout_s = Some(timeout.as_secs().try_into().unwrap_or(u16::MAX));
-    // A hostd of release 0.3 rejects these fields.
-    let has_options = !options.is_empty() || !current.options.is_empty();
     let body = HostNetworkRequest {
         config,
         expected: Some(current.view.config),
-        options: has_options.then(|| options.clone()),
-        expected_options: has_options.then_some(current.options),
+        options: Some(options.clone()),
+        expected_options: Some(current.options),
         timeout_s,
         discard,
         skip_checks,
@@ -269,7 +267,7 @@ async fn outcome(context: &Context, host: &str, order: Seq, timeout: Duration) -
             _ => PollResult::Failed(format!("a later change has followed; see `quorate events --entity host/{host}`")),
         })
     };
-    wait::until(context.format, Wait { wait: true, timeout }, &format!("the network of host {host}"), poll).await
+    wait::until(context.format, Some(timeout), &format!("the network of host {host}"), poll).await
 }
 
 pub async fn role(context: &Context, command: NetworkRoleCommand) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use hostd_api::write::WriteResponse;
 
 use super::job::confirm;
 use super::{Context, image_refresh, listed};
-use crate::args::{Follow, ImageSourceCommand, ImageUrlArgs};
+use crate::args::{ImageSourceCommand, ImageUrlArgs};
 use crate::exit::Failure;
 use crate::wait::{PollResult, spinner, until_ended};
 use crate::{output, password};
@@ -27,7 +27,7 @@ pub async fn run(context: &Context, command: ImageSourceCommand) -> Result<(), F
         ImageSourceCommand::Show { source } => {
             listed::show_item::<ImageSourceView>(context, client.get(&["v1", COLLECTION, &source], &()).await?)
         }
-        ImageSourceCommand::Create { name, urls, interval, keep, storage, follow } => {
+        ImageSourceCommand::Create { name, urls, interval, keep, storage } => {
             let ImageSourcePatch { url, checksum_url, .. } = read_urls(urls)?;
             let url =
                 url.ok_or_else(|| Failure::Usage("the URL is missing; specify --url or --url-file".to_owned()))?;
@@ -36,7 +36,7 @@ pub async fn run(context: &Context, command: ImageSourceCommand) -> Result<(), F
             }
             let every_minutes = minutes(interval);
             let body = ImageSourceCreate { name: name.clone(), url, checksum_url, storage, every_minutes, keep };
-            finish(context, &client.post(&["v1", COLLECTION], &body).await?, &name, follow).await
+            finish(context, &client.post(&["v1", COLLECTION], &body).await?, &name).await
         }
         ImageSourceCommand::Set { source, urls, interval, keep, storage } => {
             let patch = ImageSourcePatch { storage, every_minutes: interval.map(minutes), keep, ..read_urls(urls)? };
@@ -46,9 +46,9 @@ pub async fn run(context: &Context, command: ImageSourceCommand) -> Result<(), F
             let response = client.patch(&["v1", COLLECTION, &source], &patch).await?;
             confirm(context, &response, &format!("image source {source} updated"))
         }
-        ImageSourceCommand::Refresh { source, follow } => {
+        ImageSourceCommand::Refresh { source } => {
             let response = client.post(&["v1", COLLECTION, &source, "refresh"], &EmptyBody {}).await?;
-            finish(context, &response, &source, follow).await
+            finish(context, &response, &source).await
         }
         ImageSourceCommand::Delete { source } => {
             let response = client.delete(&["v1", COLLECTION, &source]).await?;
@@ -77,8 +77,8 @@ fn read_urls(args: ImageUrlArgs) -> Result<ImageSourcePatch, Failure> {
 }
 
 /// Waits for the refresh that `response` has requested.
-async fn finish(context: &Context, response: &WriteResponse, name: &str, follow: Follow) -> Result<(), Failure> {
-    if follow.no_wait {
+async fn finish(context: &Context, response: &WriteResponse, name: &str) -> Result<(), Failure> {
+    if context.waiting.no_wait {
         return confirm(context, response, &format!("refresh of image {name} queued"));
     }
     let query = &ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };

@@ -10,8 +10,6 @@ use hostd_api::storage::DiskRequest;
 use hostd_api::write::WriteResponse;
 use hostd_client::client::ClientError;
 use serde::Serialize;
-use statemachine::decide::FEATURE_LEVEL;
-use statemachine::state::MachineType;
 use vmdef::{Image, Location, Selection};
 
 use super::provision::{self, NewDisk};
@@ -47,10 +45,10 @@ fn failure(file: &Path, why: impl std::fmt::Display) -> Failure {
     Failure::Local(printable(&format!("cannot import {}: {why}", file.display())))
 }
 
-/// Empty on an older site, and for a user who may not list them.
+/// Empty for a user who may not list them.
 async fn list_device_mappings(context: &Context) -> Result<Vec<DeviceMappingView>, ClientError> {
     match context.client.get::<List<DeviceMappingView>>(&["v1", "device-mappings"], &()).await {
-        Err(ClientError::Problem(problem)) if matches!(problem.status, 403 | 404) => Ok(Vec::new()),
+        Err(ClientError::Problem(problem)) if problem.status == 403 => Ok(Vec::new()),
         listed => Ok(listed?.items),
     }
 }
@@ -62,7 +60,6 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     // `--show` needs no site, and an error in the file is reported first.
     let networks = super::network::for_new_vm(context).await;
     let device_mappings = if networks.is_ok() { list_device_mappings(context).await } else { Ok(Vec::new()) };
-    let level = if args.show { FEATURE_LEVEL } else { super::machine_type::site_level(context).await };
     let options = ImportOptions {
         name: args.name.clone(),
         images: args.images.clone(),
@@ -78,8 +75,8 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
             force_bios: args.bios,
             force_virtio: args.virtio,
             new_macs: args.unique,
-            version_2: level >= MachineType::VERSION_2_LEVEL,
-            version_3: level >= MachineType::VERSION_3_LEVEL,
+            version_2: true,
+            version_3: true,
             local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
             ..vmdef::Options::default()
         },
@@ -202,7 +199,6 @@ async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -
         imported.definition.cluster = Some(super::cluster::resolve(context, typed).await?);
     }
     // If the user may not read these, hostd still rejects what the site cannot accept.
-    let member = context.client.status().await.ok().and_then(|status| status.member);
     let vms = context.client.vms().await.ok();
     let vms = vms.as_ref().map_or(&[][..], |vms| &vms.items[..]);
     site::check_macs(imported, vms).map_err(|why| failure(&args.file, why))?;
@@ -213,11 +209,7 @@ async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -
             check_hard_links(&imported.copy_targets).map_err(|why| failure(&args.file, why))?;
         }
     }
-    if member.is_some_and(|member| member.feature_level < site::IDENTITY_LEVEL) {
-        site::remove_identity(imported);
-    } else {
-        site::remove_used_uuid(imported, vms);
-    }
+    site::remove_used_uuid(imported, vms);
     let created = match args.upload {
         true => upload(context, args, imported).await,
         false => context.client.vm_create(&imported.definition).await.map_err(Failure::from),

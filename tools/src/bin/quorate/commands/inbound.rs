@@ -15,7 +15,7 @@ use statemachine::{Seq, VmId};
 
 use super::Context;
 use super::security_group::warn_of_silent_hosts;
-use crate::args::{FloatingCommand, FloatingRangeCommand, ForwardCommand, NicName, SiteAddressCommand, Wait};
+use crate::args::{FloatingCommand, FloatingRangeCommand, ForwardCommand, NicName, SiteAddressCommand};
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
@@ -122,8 +122,7 @@ pub async fn api_address(context: &Context, command: SiteAddressCommand) -> Resu
                 return done(context, &response, "the API address is set; follow it with `quorate site address show`");
             }
             let poll = || async { Ok(progress(read(Some(response.seq)).await?.item)) };
-            let limit = context.waiting.or_timeout(Wait::SHORT_TIMEOUT);
-            let api = wait::until(context.format, limit, "the API address", poll).await?;
+            let api = wait::until(context.format, context.waiting.timeout, "the API address", poll).await?;
             let host = api.host_name.unwrap_or_default();
             if api.eligible_hosts.len() == 1 {
                 output::warn(&format!("only host {host} is in the subnet of {ip}, so no other can take it over"));

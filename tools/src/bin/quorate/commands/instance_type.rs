@@ -15,7 +15,7 @@ async fn list(context: &Context) -> Result<List<InstanceTypeView>, Failure> {
     Ok(context.client.get(&["v1", "instance-types"], &()).await?)
 }
 
-/// Fills in the sizes that the options do not give. A built-in type needs no request, which older hosts would reject.
+/// Fills in the sizes that the options do not give. A built-in type needs no request.
 pub async fn apply(context: &Context, machine: &mut MachineArgs) -> Result<(), Failure> {
     let Some(typed) = machine.instance_type.take() else { return Ok(()) };
     let name = names::normal(&typed.to_lowercase());

@@ -14,7 +14,7 @@ use statemachine::Seq;
 use statemachine::storage::Progress;
 
 use super::{Context, listed};
-use crate::args::{Follow, JobCommand};
+use crate::args::JobCommand;
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{PollResult, spinner, until_ended};
@@ -177,8 +177,8 @@ pub(super) async fn find(context: &Context, seq: Seq) -> Result<Option<JobView>,
 }
 
 /// Completes a command that queued a job: waits unless `--no-wait` is given, then prints the result.
-pub async fn finish(context: &Context, response: &WriteResponse, follow: Follow, done: &str) -> Result<(), Failure> {
-    if follow.no_wait {
+pub async fn finish(context: &Context, response: &WriteResponse, done: &str) -> Result<(), Failure> {
+    if context.waiting.no_wait {
         return output::done(
             context.format,
             response,

@@ -15,7 +15,7 @@ use serde::Serialize;
 use statemachine::state::Account;
 
 use super::Context;
-use crate::args::{Cli, Command, ContextCommand, CredentialArgs, Format, HostCommand, LoginArgs};
+use crate::args::{Cli, Command, ContextCommand, CredentialArgs, Format, HostCommand, LoginArgs, SiteCommand};
 use crate::contexts::{Contexts, LOCAL};
 use crate::exit::Failure;
 use crate::output::{self, Show, Table};
@@ -58,9 +58,12 @@ pub fn apply_context(cli: &mut Cli, matches: &ArgMatches) -> Result<Option<Strin
 }
 
 pub(super) fn is_for_this_host(command: &Command) -> bool {
-    use Command::{Host, Init, Join, Leave, Recover, Store};
-    matches!(command, Init(_) | Join(_) | Leave | Recover { .. } | Store(_))
-        || matches!(command, Host(HostCommand::AddStep | HostCommand::Check(_) | HostCommand::Drain))
+    use Command::{Host, Init, Join, Leave, Site};
+    matches!(command, Init(_) | Join(_) | Leave | Site(SiteCommand::Recover { .. }))
+        || matches!(
+            command,
+            Host(HostCommand::AddStep | HostCommand::Check(_) | HostCommand::Drain | HostCommand::Store(_))
+        )
 }
 
 pub async fn login(format: Format, connection: Connection, args: &LoginArgs) -> Result<(), Failure> {

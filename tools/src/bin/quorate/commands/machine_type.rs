@@ -1,16 +1,14 @@
-//! Chooses a VM's machine type from `--machine`, `--firmware`, the VM's current type and the site's feature level.
+//! Chooses a VM's machine type from `--machine`, `--firmware` and the type of the VM or its template.
 
 use hostd_api::storage::{OriginalBody, VmClone};
 use hostd_api::vm::VmCreate;
-use hostd_client::client::ClientError;
-use serde_json::json;
 use statemachine::state::MachineType;
 
 use super::Context;
 use crate::args::{Firmware, MachineArgs, OriginArgs};
 use crate::exit::Failure;
 
-/// The feature levels of the versions that not every site supports, newest first.
+/// The feature levels of the versions after the first, newest first.
 const VERSION_LEVELS: [u32; 2] = [MachineType::VERSION_3_LEVEL, MachineType::VERSION_2_LEVEL];
 
 pub(super) fn with_firmware(firmware: Firmware, feature_level: u32) -> MachineType {
@@ -29,28 +27,6 @@ pub(super) fn check_options(args: &MachineArgs) -> Result<(), Failure> {
     }
 }
 
-/// The site's feature level, as far as machine types depend on it. That of version 1 if it cannot be determined.
-pub(super) async fn site_level(context: &Context) -> u32 {
-    if super::project::any_visible(context).await {
-        return MachineType::VERSION_3_LEVEL;
-    }
-    match context.client.status().await {
-        Ok(status) => status.member.map_or(MachineType::FIRMWARE_LEVEL, |member| member.feature_level),
-        // The admin of a cluster may not read the status, but may try the smallest VM of each version.
-        Err(ClientError::Problem(problem)) if problem.status == 403 => {
-            for level in VERSION_LEVELS {
-                let spec = json!({"machine": with_firmware(Firmware::Bios, level), "memory_mib": 64, "cdroms": [""]});
-                let body = json!({"name": "quorate-dry-run", "spec": spec});
-                if context.client.check_post(&["v1", "vms"], &body).await.is_ok() {
-                    return level;
-                }
-            }
-            MachineType::FIRMWARE_LEVEL
-        }
-        Err(_) => MachineType::FIRMWARE_LEVEL,
-    }
-}
-
 /// The machine type to request for a new VM. `body` has the type from `--machine` or a definition file, if any.
 pub(super) async fn for_new_vm(
     context: &Context,
@@ -63,7 +39,7 @@ pub(super) async fn for_new_vm(
     let level = match (body.spec.machine, &origin.template) {
         _ if firmware == Firmware::None => MachineType::FIRMWARE_LEVEL,
         (Some(machine), _) => machine.feature_level(),
-        (None, None) => site_level(context).await,
+        (None, None) => MachineType::VERSION_3_LEVEL,
         // A clone must keep its template's machine type, so a dry run shows which version that is.
         (None, Some(template)) => {
             let mut clone = VmClone {

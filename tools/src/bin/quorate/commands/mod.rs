@@ -101,7 +101,6 @@ mod vnc;
 mod web;
 mod webhook;
 
-use hostd_api::diff::DiffQuery;
 use hostd_api::project::ProjectView;
 use hostd_api::search::SearchQuery;
 use hostd_client::client::{Client, ClientError};
@@ -109,10 +108,9 @@ use hostd_client::client::{Client, ClientError};
 use crate::args::{
     AddressSetCommand, AffinityCommand, Cli, ClusterCommand, Command, DeviceMappingCommand, DiskCommand,
     FloatingCommand, Format, ForwardCommand, HostCommand, HostNetworkCommand, ImportCommand, NetworkCommand,
-    QuotaCommand, RoleCommand, SecurityGroupCommand, StateCommand, TaskCommand, UserCommand, VmCommand,
+    QuotaCommand, RoleCommand, SecurityGroupCommand, SiteCommand, StorageCommand, TaskCommand, UserCommand, VmCommand,
 };
 use crate::exit::Failure;
-use crate::output;
 use crate::syntax::{self, WaitOptions};
 
 /// State shared by all commands.
@@ -145,7 +143,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
         return written.map_err(|error| Failure::Local(format!("cannot write to {}: {error}", directory.display())));
     }
     if cli.connection.server.is_empty()
-        && let Command::Site(crate::args::SiteCommand::Restore(mut args)) = cli.command
+        && let Command::Site(SiteCommand::Restore(mut args)) = cli.command
     {
         args.all_other_hosts_are_off &= !cli.dry_run;
         return site_restore::run(cli.output, *args, cli.at).await;
@@ -223,41 +221,39 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
 
 /// Whether hostd can dry-run the command.
 fn supports_dry_run(command: &Command) -> bool {
-    use Command::{Affinity, Cluster, Directory, Fencing, Host, Import, Role, Site, Token, User, Vm, Webhook};
+    use Command::{Affinity, Cluster, Directory, Host, Import, Role, Site, Token, User, Vm, Webhook};
     if matches!(command, Vm(VmCommand::Ssh(_) | VmCommand::Connect { .. } | VmCommand::Capture(_)))
         || matches!(command, Vm(VmCommand::Dump { .. } | VmCommand::Rdp { .. }))
-        || matches!(command, Host(HostCommand::AddStep) | Import(ImportCommand { site: Some(_), .. }))
+        || matches!(command, Host(HostCommand::AddStep | HostCommand::Store(_)) | Site(SiteCommand::Recover { .. }))
+        || matches!(command, Import(ImportCommand { site: Some(_), .. }))
     {
         return false;
     }
-    matches!(
-        command,
-        Import(_) | Webhook(_) | Vm(_) | Host(_) | Cluster(_) | Affinity(_) | Token(_) | Site(_) | Fencing(_)
-    ) || matches!(
-        command,
-        User(_)
-            | Role(_)
-            | Directory(_)
-            | Command::FenceDevice(_)
-            | Command::Network(_)
-            | Command::MacPool(_)
-            | Command::Quota(_)
-            | Command::Project(_)
-            | Command::DataCenter(_)
-            | Command::InstanceType(_)
-            | Command::DeviceMapping(_)
-            | Command::Lun(_)
-            | Command::ImageSource(_)
-            | Command::CustomRole(_)
-            | Command::SecurityGroup(_)
-            | Command::Backup(_)
-            | Command::Repository(_)
-            | Command::Standby(_)
-            | Command::Task(_)
-    ) || matches!(
-        command,
-        Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
-    ) || matches!(command, Command::Disk(command) if !matches!(command, DiskCommand::Download { .. }))
+    matches!(command, Import(_) | Webhook(_) | Vm(_) | Host(_) | Cluster(_) | Affinity(_) | Token(_) | Site(_))
+        || matches!(
+            command,
+            User(_)
+                | Role(_)
+                | Directory(_)
+                | Command::FenceDevice(_)
+                | Command::Network(_)
+                | Command::Quota(_)
+                | Command::Project(_)
+                | Command::DataCenter(_)
+                | Command::InstanceType(_)
+                | Command::DeviceMapping(_)
+                | Command::Lun(_)
+                | Command::ImageSource(_)
+                | Command::SecurityGroup(_)
+                | Command::Backup(_)
+                | Command::Standby(_)
+                | Command::Task(_)
+        )
+        || matches!(
+            command,
+            Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
+        )
+        || matches!(command, Command::Disk(command) if !matches!(command, DiskCommand::Download { .. }))
 }
 
 /// Whether the command is a read that hosts can serve from a past state.
@@ -269,15 +265,13 @@ fn supports_at(command: &Command) -> bool {
             command,
             HostCommand::List { .. } | HostCommand::Show { .. } | HostCommand::Network(HostNetworkCommand::Show { .. })
         ),
-        Command::Vm(command) => matches!(command, VmCommand::List { .. } | VmCommand::Show { .. }),
+        Command::Vm(command) => {
+            matches!(command, VmCommand::List { .. } | VmCommand::Show { .. } | VmCommand::Why { .. })
+        }
         Command::Cluster(command) => matches!(command, ClusterCommand::List | ClusterCommand::Show { .. }),
-        Command::Affinity(command) => matches!(
-            command,
-            AffinityCommand::List
-                | AffinityCommand::Show { .. }
-                | AffinityCommand::Violations
-                | AffinityCommand::Status
-        ),
+        Command::Affinity(command) => {
+            matches!(command, AffinityCommand::List | AffinityCommand::Show { .. } | AffinityCommand::Violations)
+        }
         Command::Network(command) => matches!(
             command,
             NetworkCommand::List
@@ -294,7 +288,7 @@ fn supports_at(command: &Command) -> bool {
             )
         }
         Command::Task(command) => matches!(command, TaskCommand::List { .. } | TaskCommand::Show { .. }),
-        Command::Why { .. } | Command::Spm | Command::Quota(QuotaCommand::List | QuotaCommand::Show { .. }) => true,
+        Command::Storage(StorageCommand::Spm) | Command::Quota(QuotaCommand::List | QuotaCommand::Show { .. }) => true,
         Command::User(UserCommand::List | UserCommand::Show { .. }) | Command::Role(RoleCommand::List { .. }) => true,
         _ => false,
     }
@@ -309,7 +303,6 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Token(command) => token::run(context, command).await,
         Command::User(command) => users::user(context, command).await,
         Command::Role(command) => role::run(context, command).await,
-        Command::CustomRole(command) => role::custom(context, command).await,
         Command::DataCenter(command) => data_center::run(context, command).await,
         Command::InstanceType(command) => instance_type::run(context, command).await,
         Command::DeviceMapping(command) => host_device::mapping(context, command).await,
@@ -317,9 +310,8 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::ImageSource(command) => image_source::run(context, command).await,
         Command::Directory(command) => users::directory(context, command).await,
         Command::Site(command) => site::run(context, command).await,
-        Command::Fencing(command) => power::run(context, command).await,
         Command::FenceDevice(command) => power::device(context, command).await,
-        Command::Rehearse(command) => simulation::run(context, command).await,
+        Command::Simulate(command) => simulation::run(context, command).await,
         Command::Cluster(command) => cluster::run(context, command).await,
         Command::Project(command) => project::run(context, command).await,
         Command::Quota(command) => cluster::quota(context, command).await,
@@ -329,12 +321,10 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Guest(command) => guest::run(context, command).await,
         Command::Network(command) => network::run(context, command).await,
         Command::SecurityGroup(command) => security_group::run(context, command).await,
-        Command::MacPool(command) => physical_network::mac_pool(context, command).await,
         Command::Storage(command) => storage::run(context, command).await,
         Command::Disk(command) => disk::run(context, command).await,
         Command::Snapshot(command) => snapshot::run(context, command).await,
         Command::Backup(command) => backup::run(context, command).await,
-        Command::Repository(command) => repository::run(context, command).await,
         Command::Standby(command) => standby::run(context, command).await,
         Command::Template(command) => template::run(context, command).await,
         Command::Pool(command) => template::pool(context, command).await,
@@ -347,16 +337,6 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Webhook(command) => webhook::run(context, command).await,
         Command::Top { count, once } => top::run(context, count, once).await,
         Command::Support(command) => support::run(context, command).await,
-        Command::Why { vm } => start_blockers::why(context, &vm).await,
-        Command::Diff { from, to } => {
-            output::show(context.format, &context.client.diff(&DiffQuery { from, to }).await?)
-        }
-        Command::Spm => output::show(context.format, &context.client.spm().await?),
-        Command::State(StateCommand::Digest) => site::digest(context).await,
-        Command::Store(command) => store::run(context, &command),
-        Command::Recover { data_dir, all_other_hosts_are_off } => {
-            recover::run(context, &data_dir, all_other_hosts_are_off).await
-        }
         Command::Completion { .. }
         | Command::Complete { .. }
         | Command::Manual { .. }
@@ -368,7 +348,6 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
     }
 }
 
-/// The query of a list command. Without a search it is empty, which hosts of earlier releases require.
 fn search_query(words: &[String]) -> SearchQuery {
     SearchQuery { search: (!words.is_empty()).then(|| words.join(" ")), ..SearchQuery::default() }
 }

@@ -59,6 +59,7 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
         NetworkCommand::Role(command) => return super::host_network::role(context, command).await,
         NetworkCommand::Forward(command) => return super::inbound::forward(context, command).await,
         NetworkCommand::Floating(command) => return super::inbound::floating(context, command).await,
+        NetworkCommand::MacPool(command) => return physical_network::mac_pool(context, command).await,
         NetworkCommand::Profile(command) => return physical_network::profile(context, command).await,
         NetworkCommand::Set { name, settings, no_allow, require_group: Some(group) } => {
             if no_allow || patch(settings)? != Default::default() {
@@ -162,11 +163,10 @@ pub async fn create_default(context: &Context, site: &Membership) {
     }
 }
 
-/// The networks that a new VM can have. An older site has none, and a user who may not list them may not create a VM
-/// either.
+/// The networks that a new VM can have. A user who may not list them may not create a VM either.
 pub async fn for_new_vm(context: &Context) -> Result<Vec<NetworkView>, ClientError> {
     match list(context).await {
-        Err(ClientError::Problem(problem)) if matches!(problem.status, 403 | 404) => Ok(Vec::new()),
+        Err(ClientError::Problem(problem)) if problem.status == 403 => Ok(Vec::new()),
         listed => Ok(listed?.items),
     }
 }

@@ -41,7 +41,7 @@ pub async fn change(context: &Context, args: NicArgs) -> Result<(), Failure> {
     output::done(context.format, &response, &format!("NIC {nic} of VM {vm} {outcome} (seq {})", response.seq))
 }
 
-/// By NIC ID. Empty for JSON and YAML output, and for a host of an older release.
+/// By NIC ID. Empty for JSON and YAML output.
 pub(super) async fn further_addresses(context: &Context, vm: &str) -> BTreeMap<String, Vec<Ipv4Net>> {
     let path = ["v1", "vms", vm, "further-addresses"];
     let read = async { context.client.get::<List<FurtherAddressesView>>(&path, &()).await.ok() };

@@ -1,4 +1,4 @@
-//! `quorate fencing ...`, `quorate fence-device ...` and `quorate host power`.
+//! `quorate site fencing ...`, `quorate fence-device ...` and `quorate host power`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,28 +12,14 @@ use statemachine::fencing::protection::WATCHDOG_ALARM_PREFIX;
 use statemachine::state::{PowerAction, PowerOutcome};
 
 use super::Context;
-use crate::args::{FenceDeviceArgs, FenceDeviceCommand, FencingCommand, Wait, unique_pairs};
+use crate::args::{FenceDeviceArgs, FenceDeviceCommand, FencingCommand, unique_pairs};
 use crate::exit::Failure;
 use crate::output::HostFenceDevice;
 use crate::wait::{self, PollResult};
 use crate::{output, password};
 
-pub async fn run(context: &Context, command: FencingCommand) -> Result<(), Failure> {
-    let client = &context.client;
-    match command {
-        FencingCommand::Arm => set_armed(context, true).await,
-        FencingCommand::Disarm => set_armed(context, false).await,
-        FencingCommand::Add(device) => add(context, device).await,
-        FencingCommand::Remove { host, name } => {
-            let response = client.fence_device_remove(&host, &name).await?;
-            output::done(
-                context.format,
-                &response,
-                &format!("host {host}: fence device {name} deleted (seq {})", response.seq),
-            )
-        }
-        FencingCommand::Test { host } => test(context, &host).await,
-    }
+pub async fn fencing(context: &Context, command: FencingCommand) -> Result<(), Failure> {
+    set_armed(context, matches!(command, FencingCommand::Arm)).await
 }
 
 pub async fn device(context: &Context, command: FenceDeviceCommand) -> Result<(), Failure> {
@@ -48,7 +34,10 @@ pub async fn device(context: &Context, command: FenceDeviceCommand) -> Result<()
             super::listed::show_item(context, Item { applied_seq, item })
         }
         FenceDeviceCommand::Create(device) => add(context, device).await,
-        FenceDeviceCommand::Delete { host, name } => run(context, FencingCommand::Remove { host, name }).await,
+        FenceDeviceCommand::Delete { host, name } => {
+            let response = context.client.fence_device_remove(&host, &name).await?;
+            super::job::confirm(context, &response, &format!("host {host}: fence device {name} deleted"))
+        }
         FenceDeviceCommand::Test { host } => test(context, &host).await,
     }
 }
@@ -77,8 +66,7 @@ async fn wait_for_watchdogs(context: &Context) {
         let alarm = alarms.into_iter().find(|alarm| alarm.starts_with(WATCHDOG_ALARM_PREFIX));
         Ok(alarm.map_or(PollResult::Done(()), PollResult::Pending))
     };
-    let limit = Wait { wait: true, timeout: SUSPENSION_TIMEOUT };
-    if let Err(failure) = wait::until(context.format, limit, "the watchdogs", poll).await {
+    if let Err(failure) = wait::until(context.format, Some(SUSPENSION_TIMEOUT), "the watchdogs", poll).await {
         output::warn(&failure.to_string());
     }
 }
@@ -149,14 +137,14 @@ async fn test(context: &Context, host: &str) -> Result<(), Failure> {
 }
 
 /// `quorate host power`.
-pub async fn power(context: &Context, host: &str, action: PowerAction, wait: Wait) -> Result<(), Failure> {
+pub async fn power(context: &Context, host: &str, action: PowerAction) -> Result<(), Failure> {
     let client = &context.client;
     let response = client.host_power(host, &PowerRequest { action }).await?;
     let state = match action {
         PowerAction::Off => "off",
         PowerAction::On => "on",
     };
-    if !wait.wait {
+    if context.waiting.no_wait {
         return output::done(
             context.format,
             &response,
@@ -185,6 +173,6 @@ pub async fn power(context: &Context, host: &str, action: PowerAction, wait: Wai
             )),
         })
     };
-    wait::until(context.format, wait, &format!("host {host}"), check).await?;
+    wait::until(context.format, context.waiting.timeout, &format!("host {host}"), check).await?;
     output::done(context.format, &response, &format!("host {host} is powered {state} (seq {seq})"))
 }

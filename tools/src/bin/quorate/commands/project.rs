@@ -4,7 +4,7 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use hostd_api::project::{ProjectAssign, ProjectBody, ProjectObjectName, ProjectView};
 use hostd_api::read::{Item, List};
-use hostd_client::client::{Client, ClientError};
+use hostd_client::client::Client;
 
 use super::job::confirm;
 use super::{Context, login};
@@ -16,10 +16,8 @@ const PATH: [&str; 2] = ["v1", "projects"];
 
 pub async fn run(context: &Context, command: ProjectCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
-    // Each verb reads the list, so that an older host causes the same error for all.
-    let projects = list(client).await?;
     match command {
-        ProjectCommand::List => output::show(*format, &projects),
+        ProjectCommand::List => output::show(*format, &list(client).await?),
         ProjectCommand::Show { name } => {
             output::show(*format, &client.get::<Item<ProjectView>>(&["v1", "projects", &name], &()).await?)
         }
@@ -65,20 +63,7 @@ fn assignment(mut objects: Vec<ProjectObjectName>) -> ProjectAssign {
 }
 
 pub async fn list(client: &Client) -> Result<List<ProjectView>, Failure> {
-    match client.get(&PATH, &()).await {
-        Err(ClientError::Problem(problem)) if problem.status == 404 => Err(Failure::OperationFailed(
-            "this host's release has no projects, so the command was not run; upgrade the site, or omit --project and \
-             QUORATE_PROJECT"
-                .to_owned(),
-        )),
-        listed => Ok(listed?),
-    }
-}
-
-/// Whether the caller sees a project. That implies feature level 13, which a member cannot read from the status.
-pub async fn any_visible(context: &Context) -> bool {
-    context.project.is_some()
-        || context.client.get_once::<List<ProjectView>>(&PATH, &()).await.is_ok_and(|all| !all.items.is_empty())
+    Ok(client.get(&PATH, &()).await?)
 }
 
 /// Clears `QUORATE_PROJECT` for a command that no project applies to, and rejects the option there.
@@ -95,12 +80,8 @@ pub fn check_option(cli: &mut Cli, matches: &ArgMatches) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Reads the project of `--project`, which an older host would ignore. If it exists, all hosts support projects.
+/// Reads the project of `--project`.
 pub async fn selected(client: &Client, name: Option<&str>) -> Result<Option<ProjectView>, Failure> {
     let Some(name) = name else { return Ok(None) };
-    let shown = client.get::<Item<ProjectView>>(&["v1", "projects", name], &()).await;
-    if matches!(&shown, Err(ClientError::Problem(problem)) if problem.status == 404) {
-        list(client).await?;
-    }
-    Ok(Some(shown?.item))
+    Ok(Some(client.get::<Item<ProjectView>>(&["v1", "projects", name], &()).await?.item))
 }

@@ -7,17 +7,15 @@ use clap::ArgMatches;
 const READ_VERBS: &[&str] = &["list", "show"];
 
 /// Commands that only read, that act on the local machine, or that pass their names to the host in a single request.
-/// An entry includes its subcommands, and has the path that `args` defines.
+/// An entry includes its subcommands.
 const COMMANDS: &[&str] = &[
-    "affinity status",
     "affinity violations",
     "backup extract",
     "backup files",
+    "backup repository settings",
     "backup status",
     "backup tasks",
     "backup wait",
-    "custom-role permissions",
-    "diff",
     "directory test",
     "events",
     "fence-device test",
@@ -28,24 +26,25 @@ const COMMANDS: &[&str] = &[
     "host drain",
     "host log",
     "host log-level",
+    "host store",
     "init",
     "job wait",
     "join",
     "leave",
     "logout",
     "network explain",
-    "recover",
-    "repository settings",
+    "role custom permissions",
     "security-group log",
     "simulate",
+    "site diff",
     "site history",
-    "spm",
-    "state",
+    "site recover",
+    "site state",
     "status",
     "storage discover",
     "storage encryption",
     "storage reservations",
-    "store",
+    "storage spm",
     "support",
     "task wait",
     "top",
@@ -55,8 +54,8 @@ const COMMANDS: &[&str] = &[
     "vm serial-log",
     "vm ssh",
     "vm vnc",
+    "vm why",
     "web",
-    "why",
 ];
 
 pub(super) fn is_required(matches: &ArgMatches) -> bool {
@@ -85,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_and_moved_commands_are_classified_like_their_definitions() {
+    fn aliases_and_subcommands_are_classified_like_their_definitions() {
         let cases = [("vm rm a", true), ("vm ls", false), ("vm why a", false), ("backup repository settings", false)];
         for (line, expected) in cases {
             let words: Vec<_> = format!("quorate {line}").split(' ').map(Into::into).collect();

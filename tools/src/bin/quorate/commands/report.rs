@@ -1,5 +1,5 @@
-//! `quorate report`. On a host it runs `dwhd report`, which needs no running service and has no size limit. It uses
-//! the API for `--server`, `--context` or a project, and where the local warehouse is absent or incomplete.
+//! `quorate report`. For the site of this host it runs `dwhd report`, which needs no running service and has no size
+//! limit. It uses the API for a server, a context or a project, and where the local warehouse is absent or incomplete.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -22,7 +22,7 @@ const CONNECTION_OPTIONS: [&str; 6] = ["--server", "--socket", "--ca", "--token-
 /// Report uptime, usage, capacity and changes
 #[derive(Parser)]
 #[command(bin_name = "quorate report", no_binary_name = true, max_term_width = 110)]
-#[command(after_help = "With --server, --context or --project, or without a complete local warehouse, it uses the API.
+#[command(after_help = "For a server, a context or a project, or without a complete local warehouse, it uses the API.
 
 Examples:
   quorate report uptime --from 30d
@@ -36,9 +36,6 @@ struct ReportOptions {
     /// Read this database: sqlite:PATH, or postgres://USER:PASSWORD@HOST/DATABASE [env: QUORATE_DATABASE]
     #[arg(long)]
     database: Option<String>,
-    /// Earlier releases accepted these options of dwhd, which have no effect on a report.
-    #[arg(long = "keep-minutes", aliases = ["keep-hours", "keep-days"], hide = true)]
-    _retention: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -57,7 +54,7 @@ pub async fn run(words: &[OsString]) -> Result<(), Failure> {
     line.truncate(line.len() - words.len());
     line.splice(1..1, connection_options);
     let (mut cli, matches) = syntax::parse(&mut syntax::command(), &line).unwrap_or_else(|error| error.exit());
-    let ReportOptions { args, output: format, database, .. } = ReportOptions::parse_from(report_options);
+    let ReportOptions { args, output: format, database } = ReportOptions::parse_from(report_options);
     let format = format.unwrap_or(match cli.output {
         Format::Table => ReportFormat::Table,
         Format::Json => ReportFormat::Json,
@@ -72,6 +69,7 @@ pub async fn run(words: &[OsString]) -> Result<(), Failure> {
         }
         output::warn(&format!("warning: {why}, not only the project of QUORATE_PROJECT"));
     }
+    // The options that select a site override QUORATE_DATABASE, which overrides the current context.
     let selects_site = ["server", "context", "project"].into_iter().any(is_option);
     if database.is_some() || !selects_site && std::env::var_os("QUORATE_DATABASE").is_some() {
         if cli.project.is_some() {
@@ -82,21 +80,8 @@ pub async fn run(words: &[OsString]) -> Result<(), Failure> {
         return output::print(&from_dwhd(&args, database.as_deref(), format, &[])?);
     }
     login::apply_context(&mut cli, &matches)?;
-    let has_server = !cli.connection.server.is_empty();
-    let requires_api = cli.project.is_some() || selects_site && has_server;
-    if !requires_api {
-        // Scripts for release 0.3 read the local warehouse regardless of the current context and the environment.
-        match from_own_site(&cli.connection.socket, &args, format).await {
-            Err(_) if has_server => {
-                let servers = cli.connection.server.join(", ");
-                output::warn(&format!("using {servers}, because this machine has no readable data warehouse"));
-            }
-            Ok(text) if has_server && format == ReportFormat::Table => {
-                output::warn("using this machine's data warehouse; for another site, add --context or --server");
-                return output::print(&text);
-            }
-            text => return output::print(&text?),
-        }
+    if cli.project.is_none() && cli.connection.server.is_empty() {
+        return output::print(&from_own_site(&cli.connection.socket, &args, format).await?);
     }
     let client = Client::new(&cli.connection.options().map_err(Failure::Usage)?)?.in_project(cli.project.as_deref());
     output::print(&from_api(&client, &args, format).await?)
@@ -112,8 +97,7 @@ async fn from_own_site(socket: &Path, args: &ReportArgs, format: ReportFormat) -
     }
     let client = Client::new(&Options::Socket(socket.to_owned()))?;
     from_api(&client, args, format).await.or_else(|api_error| {
-        // A hostd of release 0.3 has no reports.
-        let names_cause = matches!(&api_error, Failure::Client(it @ ClientError::Problem(_)) if !it.is_not_found());
+        let names_cause = matches!(&api_error, Failure::Client(ClientError::Problem(_)));
         from_dwhd(args, None, format, &[]).map_err(|local_error| if names_cause { api_error } else { local_error })
     })
 }

@@ -55,28 +55,27 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
             set(context, &repository, body, settings).await
         }
         RepositoryCommand::Settings => output::show(context.format, &list_settings(context).await?),
-        RepositoryCommand::Copy { repository, follow } => {
+        RepositoryCommand::Copy { repository } => {
             let response = client.post(&["v1", "repositories", &repository, "copy"], &EmptyBody {}).await?;
-            backup::finish_copy(context, &response, follow, &repository).await
+            backup::finish_copy(context, &response, &repository).await
         }
-        RepositoryCommand::RebuildLedger { repository, follow } => {
+        RepositoryCommand::RebuildLedger { repository } => {
             let response = client.post(&["v1", "repositories", &repository, "rebuild-ledger"], &EmptyBody {}).await?;
-            backup::finish_with(context, &response, follow, Some(&format!("the ledger of {repository} is rebuilt")))
-                .await
+            backup::finish_with(context, &response, Some(&format!("the ledger of {repository} is rebuilt"))).await
         }
         RepositoryCommand::Maintain(_) | RepositoryCommand::Undelete { .. } => {
             Err(Failure::Usage("this command uses no site; run it without --at".to_owned()))
         }
-        RepositoryCommand::Verify { repository, follow } => {
+        RepositoryCommand::Verify { repository } => {
             let response = client.post(&["v1", "repositories", &repository, "verify"], &EmptyBody {}).await?;
-            backup::finish(context, &response, follow).await
+            backup::finish(context, &response).await
         }
-        RepositoryCommand::Prune { repository, follow } => {
+        RepositoryCommand::Prune { repository } => {
             let response = client.post(&["v1", "repositories", &repository, "prune"], &EmptyBody {}).await?;
             let advice =
                 "unused data is freed by a prune one to three days later, because a running backup may need it";
             output::advise(context.format, advice);
-            backup::finish(context, &response, follow).await
+            backup::finish(context, &response).await
         }
         RepositoryCommand::Delete { repository } => {
             let response = client.delete(&["v1", "repositories", &repository]).await?;
@@ -137,7 +136,7 @@ fn changed_settings(known: RepositorySettings, args: RepositorySettingsArgs) -> 
     })
 }
 
-/// Returns whether it is. A hostd of release 0.3 has no settings.
+/// Returns whether it is.
 async fn warn_if_append_only(context: &Context, name: &str) -> bool {
     let found = listed::find::<RepositorySettingsView>(context, name).await;
     let is_append_only = found.is_ok_and(|it| it.item.settings.append_only);

@@ -16,7 +16,7 @@ use statemachine::storage::{Progress, format_size};
 use storage::backup_worker::{self, Supervisor};
 
 use super::repository;
-use crate::args::{Command, Format, LocationArgs, MaintainArgs, RepositoryCommand};
+use crate::args::{BackupCommand, Command, Format, LocationArgs, MaintainArgs, RepositoryCommand};
 use crate::exit::Failure;
 use crate::output::{self, pluralize};
 use crate::wait::spinner;
@@ -73,13 +73,18 @@ pub fn call(access: &Access, operation: Operation, on_progress: &dyn Fn(Progress
 }
 
 pub fn handles(command: &Command) -> bool {
-    matches!(command, Command::Repository(RepositoryCommand::Maintain(_) | RepositoryCommand::Undelete { .. }))
+    matches!(
+        command,
+        Command::Backup(BackupCommand::Repository(RepositoryCommand::Maintain(_) | RepositoryCommand::Undelete { .. }))
+    )
 }
 
 pub fn run(format: Format, command: Command, is_dry_run: bool) -> Result<(), Failure> {
     match command {
-        Command::Repository(RepositoryCommand::Maintain(args)) if !is_dry_run => maintain(format, *args),
-        Command::Repository(RepositoryCommand::Undelete { location, since }) if !is_dry_run => {
+        Command::Backup(BackupCommand::Repository(RepositoryCommand::Maintain(args))) if !is_dry_run => {
+            maintain(format, *args)
+        }
+        Command::Backup(BackupCommand::Repository(RepositoryCommand::Undelete { location, since })) if !is_dry_run => {
             let worker = Worker { format, access: DirectLocation::read(*location)?.access("") };
             let operation = Operation::Undelete { since_ms: since.as_millisecond().max(0) as u64 };
             let Response::Undeleted { files } = worker.step("undeleting", operation)? else { return Err(mismatch()) };

@@ -24,6 +24,7 @@ pub async fn run(context: &Context, command: RoleCommand) -> Result<(), Failure>
         RoleCommand::List { object, .. } => list(context, scope_of(context, object)).await,
         RoleCommand::Grant { role, binding } => assign(context, Some(role), binding, true).await,
         RoleCommand::Revoke { role, binding } => assign(context, role, binding, false).await,
+        RoleCommand::Custom(command) => custom(context, command).await,
     }
 }
 
@@ -70,9 +71,8 @@ async fn list(context: &Context, (scope, object): (ScopeKind, Option<String>)) -
         }
         ScopeKind::Site | ScopeKind::Vm => {
             output::show(*format, &client.roles(&RolesQuery { vm: object, at: None }).await?)?;
-            // Hosts of earlier releases have no other roles, and no route that lists them.
             let all = if *format == Format::Table { assignments(context).await.ok() } else { None };
-            if all.is_some_and(|all| all.items.iter().any(|it| released_form(it).is_none())) {
+            if all.is_some_and(|all| all.items.iter().any(|it| built_in_binding(it).is_none())) {
                 output::advise(
                     *format,
                     "there are also custom roles or roles on other objects; see `quorate role list --all`",
@@ -83,8 +83,8 @@ async fn list(context: &Context, (scope, object): (ScopeKind, Option<String>)) -
     }
 }
 
-/// The assignment as `/v1/roles` has it, if that route can express it. Hosts of earlier releases have no other route.
-fn released_form(assignment: &RoleAssignment) -> Option<RoleBinding> {
+/// The assignment as `/v1/roles` has it, if that route can express it.
+fn built_in_binding(assignment: &RoleAssignment) -> Option<RoleBinding> {
     let RoleAssignment { role, user, group, scope, object } = assignment.clone();
     let built_in = |name: String| {
         [UserRole::Viewer, UserRole::Operator, UserRole::Admin].into_iter().find(|it| it.to_string() == name)
@@ -108,7 +108,7 @@ async fn assign(
     let (BindingArgs { user, group, object }, client) = (binding, &context.client);
     let ((scope, object), role) = (scope_of(context, object), role.map(|name| name.to_lowercase()));
     let assignment = RoleAssignment { role, user, group, scope, object };
-    let response: RoleResponse = match released_form(&assignment).filter(|it| it.role.is_some() == is_granted) {
+    let response: RoleResponse = match built_in_binding(&assignment).filter(|it| it.role.is_some() == is_granted) {
         Some(binding) => client.put(&["v1", "roles"], &binding).await?,
         None if is_granted => client.post(&ASSIGNMENTS, &assignment).await?,
         None => client.post(&["v1", "role-assignments", "revoke"], &assignment).await?,
@@ -136,7 +136,7 @@ async fn assign(
     Ok(())
 }
 
-pub async fn custom(context: &Context, command: CustomRoleCommand) -> Result<(), Failure> {
+async fn custom(context: &Context, command: CustomRoleCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
     let body = |args: &CustomRoleArgs| CustomRoleBody {
         description: args.description.clone(),

@@ -1,9 +1,9 @@
-//! `init`, `join`, `leave`, `site`, `state digest`.
+//! `quorate init`, `join`, `leave`, `status` and `site ...`.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
+use hostd_api::diff::DiffQuery;
 use hostd_api::failover::{SiteFailoverBody, SiteFailoverView};
 use hostd_api::read::Item;
 use hostd_api::read::{List, ReadQuery};
@@ -16,7 +16,7 @@ use statemachine::view::HostStatus;
 use textfile::Text;
 
 use super::{Context, host, host_setup};
-use crate::args::{InitArgs, JoinArgs, SiteCommand, Wait};
+use crate::args::{InitArgs, JoinArgs, SiteCommand, StateCommand};
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
@@ -32,6 +32,12 @@ pub async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure>
         SiteCommand::History => {
             let warehouses: List<WarehouseView> = client.get(&["v1", "warehouses"], &ReadQuery::default()).await?;
             output::show(context.format, &warehouses)
+        }
+        SiteCommand::Fencing(command) => super::power::fencing(context, command).await,
+        SiteCommand::Diff { from, to } => output::show(context.format, &client.diff(&DiffQuery { from, to }).await?),
+        SiteCommand::State(StateCommand::Digest) => digest(context).await,
+        SiteCommand::Recover { data_dir, all_other_hosts_are_off } => {
+            super::recover::run(context, &data_dir, all_other_hosts_are_off).await
         }
         SiteCommand::Backup => super::backup_site::back_up(context).await,
         SiteCommand::Resume => super::backup_site::resume(context).await,
@@ -65,9 +71,9 @@ pub async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure>
                 &format!("upgrade stopped; no further host will be upgraded (seq {})", response.seq),
             )
         }
-        SiteCommand::Upgrade { hosts, reboot, wait, .. } => {
+        SiteCommand::Upgrade { hosts, reboot, .. } => {
             let response = client.site_upgrade(&SiteUpgrade { hosts, reboot }).await?;
-            if wait {
+            if !context.waiting.no_wait {
                 return upgraded(context, response).await;
             }
             let seq = response.seq;
@@ -77,9 +83,6 @@ pub async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure>
         }
     }
 }
-
-/// Upgrading and rebooting hundreds of hosts takes days.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 
 async fn upgraded(context: &Context, response: WriteResponse) -> Result<(), Failure> {
     let (client, total) = (&context.client, &Cell::new(0));
@@ -117,8 +120,7 @@ async fn upgraded(context: &Context, response: WriteResponse) -> Result<(), Fail
             false => PollResult::Pending(format!("{done} of {} done; waiting until all hosts are up", steps.len())),
         })
     };
-    let limit = context.waiting.or_timeout(UPGRADE_TIMEOUT);
-    let (done, versions) = wait::until(context.format, limit, "the upgrade", poll).await?;
+    let (done, versions) = wait::until(context.format, context.waiting.timeout, "the upgrade", poll).await?;
     let hosts = output::pluralize(done as u64, "host");
     output::done(context.format, &response, &format!("{hosts} upgraded, at version {versions} (seq {})", response.seq))
 }
@@ -132,7 +134,7 @@ pub async fn init(context: &Context, args: InitArgs) -> Result<(), Failure> {
     if !args.no_network {
         super::network::create_default(context, &membership).await;
     }
-    show_membership(context, &membership, args.wait).await
+    show_membership(context, &membership).await
 }
 
 pub async fn join(context: &Context, args: JoinArgs) -> Result<(), Failure> {
@@ -148,13 +150,13 @@ pub async fn join(context: &Context, args: JoinArgs) -> Result<(), Failure> {
         true => context.client.join_as_witness(&request).await?,
         false => context.client.join(&request).await?,
     };
-    show_membership(context, &membership, args.wait).await
+    show_membership(context, &membership).await
 }
 
-async fn show_membership(context: &Context, membership: &Membership, wait: Wait) -> Result<(), Failure> {
-    if wait.wait {
+async fn show_membership(context: &Context, membership: &Membership) -> Result<(), Failure> {
+    if !context.waiting.no_wait {
         let id = membership.host.to_string();
-        host::wait_for(context, &id, None, HostStatus::Up, wait).await?;
+        host::wait_for(context, &id, None, HostStatus::Up).await?;
     }
     output::show(context.format, membership)
 }
@@ -166,7 +168,7 @@ pub async fn status(context: &Context) -> Result<(), Failure> {
     let off =
         hosts.into_iter().filter(|host| host.power_saving.as_ref().is_some_and(|it| it.phase == PowerSavingPhase::Off));
     let powered_off = off.map(|host| host.name).collect();
-    // The status must also print without a leader, and from a host of an earlier release, which has no such route.
+    // The status must also print without a leader.
     let lookup = async { context.client.get_once(&FAILOVER_PATH, &[("consistency", "local")]).await.ok() };
     let failover = if status.member.is_some() { super::lookup::for_table(context, lookup).await } else { None };
     let failover = failover.map(|response: Item<SiteFailoverView>| response.item);
@@ -184,7 +186,7 @@ pub async fn leave(context: &Context) -> Result<(), Failure> {
     output::done(context.format, &response, &sentence)
 }
 
-pub async fn digest(context: &Context) -> Result<(), Failure> {
+async fn digest(context: &Context) -> Result<(), Failure> {
     let digest = context.client.state_digest().await?;
     output::show(context.format, &digest)?;
     match output::disagreement(&digest) {

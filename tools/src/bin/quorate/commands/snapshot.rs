@@ -23,11 +23,11 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
             let missing = format!("snapshot {snapshot} does not exist; see `quorate snapshot list {vm}`");
             super::listed::show_item(context, Item { applied_seq, item: found.ok_or(Failure::NotFound(missing))? })
         }
-        SnapshotCommand::Create { vm, name, note, memory, disks, follow } => {
+        SnapshotCommand::Create { vm, name, note, memory, disks } => {
             let body = SnapshotRequest { name, note, memory, disks: Some(disks).filter(|it| !it.is_empty()) };
             let response: WriteResponse = context.client.post(&["v1", "vms", &vm, "snapshots"], &body).await?;
-            if follow.no_wait {
-                return finish(context, &response, follow, "").await;
+            if context.waiting.no_wait {
+                return finish(context, &response, "").await;
             }
             job::wait(context, response.seq).await?;
             let taken = list(context, &vm).await?.item.snapshots.pop();
@@ -50,25 +50,15 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
         SnapshotCommand::Preview(args) => restore(context, args, true).await,
         SnapshotCommand::Undo { vm } => {
             let snapshot = Snapshot::BEFORE_PREVIEW.to_owned();
-            restore(
-                context,
-                RestoreArgs { vm, snapshot, without_memory: false, follow: context.waiting.follow() },
-                false,
-            )
-            .await
+            restore(context, RestoreArgs { vm, snapshot, without_memory: false }, false).await
         }
         SnapshotCommand::Commit { vm } => {
             let response = delete(context, &vm, Snapshot::BEFORE_PREVIEW).await?;
-            finish(context, &response, context.waiting.follow(), &format!("preview of VM {vm} committed")).await
+            finish(context, &response, &format!("preview of VM {vm} committed")).await
         }
-        SnapshotCommand::Delete { vm, snapshot, follow } => {
-            finish(
-                context,
-                &delete(context, &vm, &snapshot).await?,
-                follow,
-                &format!("snapshot {snapshot} of VM {vm} deleted"),
-            )
-            .await
+        SnapshotCommand::Delete { vm, snapshot } => {
+            finish(context, &delete(context, &vm, &snapshot).await?, &format!("snapshot {snapshot} of VM {vm} deleted"))
+                .await
         }
         SnapshotCommand::Schedule { vm, every, keep, .. } => {
             let path = ["v1", "vms", &vm, "snapshot-schedule"];
@@ -104,7 +94,7 @@ pub async fn delete(context: &Context, vm: &str, snapshot: &str) -> Result<Write
 }
 
 async fn restore(context: &Context, args: RestoreArgs, preview: bool) -> Result<(), Failure> {
-    let RestoreArgs { vm, snapshot, without_memory, follow } = args;
+    let RestoreArgs { vm, snapshot, without_memory } = args;
     let response = context
         .client
         .post(&["v1", "vms", &vm, "snapshots", &snapshot, "restore"], &SnapshotRestore { preview, without_memory })
@@ -114,5 +104,5 @@ async fn restore(context: &Context, args: RestoreArgs, preview: bool) -> Result<
     } else {
         String::new()
     };
-    finish(context, &response, follow, &format!("VM {vm} restored to snapshot {snapshot}{until}")).await
+    finish(context, &response, &format!("VM {vm} restored to snapshot {snapshot}{until}")).await
 }

@@ -22,10 +22,10 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn run(context: &Context, command: StandbyCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
-        StandbyCommand::Status => output::show(context.format, &list(context, None).await?),
-        StandbyCommand::Add(args) => add(context, args).await,
-        StandbyCommand::Failover { selection, source_is_off, no_wait } => {
-            failover(context, StandbyFailover { selection: selection.into(), source_is_off }, no_wait).await
+        StandbyCommand::List => output::show(context.format, &list(context, None).await?),
+        StandbyCommand::Create(args) => add(context, args).await,
+        StandbyCommand::Failover { selection, source_is_off } => {
+            failover(context, StandbyFailover { selection: selection.into(), source_is_off }).await
         }
         StandbyCommand::Unblock { .. } => {
             let response = client.post(&["v1", "standbys", "unblock"], &EmptyBody {}).await?;
@@ -60,7 +60,7 @@ fn is_selected(selection: &StandbySelection, vm: &StandbyView) -> bool {
 }
 
 async fn add(context: &Context, args: StandbyAddArgs) -> Result<(), Failure> {
-    let StandbyAddArgs { selection, place, storage, cluster, network, rpo, no_wait } = args;
+    let StandbyAddArgs { selection, place, storage, cluster, network, rpo } = args;
     let body = StandbyAdd {
         selection: selection.into(),
         repository: place.repository,
@@ -73,7 +73,7 @@ async fn add(context: &Context, args: StandbyAddArgs) -> Result<(), Failure> {
     let step = |it: &StandbyView| {
         StandbyProgress::of(
             it,
-            no_wait || !it.is_following() || it.state != StandbyState::Copying && it.error.is_none(),
+            context.waiting.no_wait || !it.is_following() || it.state != StandbyState::Copying && it.error.is_none(),
         )
     };
     follow(context, &response, &body.selection, step).await?;
@@ -91,7 +91,8 @@ async fn warn_if_all_are_primary(context: &Context, selection: &StandbySelection
     Ok(are_primary)
 }
 
-async fn failover(context: &Context, body: StandbyFailover, no_wait: bool) -> Result<(), Failure> {
+async fn failover(context: &Context, body: StandbyFailover) -> Result<(), Failure> {
+    let no_wait = context.waiting.no_wait;
     let are_primary = warn_if_all_are_primary(context, &body.selection).await?;
     if body.source_is_off {
         let mut rehearsal = rehearsal(context).await?;

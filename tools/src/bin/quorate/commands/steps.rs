@@ -1,70 +1,13 @@
-//! Commands that send several writes: one for each VM, or one for each part of an object.
+//! Runs a command for each of several VMs.
 
 use std::collections::BTreeSet;
 
-use futures::future::{FutureExt, LocalBoxFuture};
-use hostd_api::write::WriteResponse;
 use hostd_client::client::ClientError;
 
 use super::{Context, events};
 use crate::args::Format;
 use crate::exit::Failure;
 use crate::output;
-
-type PendingWrite<'a> = LocalBoxFuture<'a, Result<WriteResponse, Failure>>;
-
-/// The writes that change the parts of one object, for hosts of earlier releases, which cannot change several at
-/// once. They are not atomic, so an error lists the applied ones.
-pub struct Steps<'a> {
-    context: &'a Context,
-    steps: Vec<(&'static str, PendingWrite<'a>)>,
-}
-
-impl<'a> Steps<'a> {
-    pub fn new(context: &'a Context) -> Steps<'a> {
-        Steps { context, steps: Vec::new() }
-    }
-
-    pub fn push(&mut self, part: &'static str, write: impl Future<Output = Result<WriteResponse, Failure>> + 'a) {
-        self.steps.push((part, write.boxed_local()));
-    }
-
-    /// Sends `combined` in place of several writes. Returns the response to the last write, if there was any.
-    pub async fn run(
-        self,
-        combined: impl Future<Output = Result<WriteResponse, Failure>>,
-    ) -> Result<Option<WriteResponse>, Failure> {
-        if self.steps.len() > 1 {
-            match combined.await {
-                Err(Failure::Client(error)) if is_unknown_route(&error) => {}
-                result => return result.map(Some),
-            }
-        }
-        let parts: Vec<&str> = self.steps.iter().map(|(part, _)| *part).collect();
-        if self.context.is_dry_run && parts.len() > 1 {
-            let why = format!("--dry-run supports one change at a time; try {} separately", parts.join(" and "));
-            return Err(Failure::Usage(why));
-        }
-        let mut last = None;
-        for (index, (_, write)) in self.steps.into_iter().enumerate() {
-            let result = write.await;
-            if result.is_err() && index > 0 {
-                output::warn(&format!(
-                    "changed {}, but not {}",
-                    parts[..index].join(" and "),
-                    parts[index..].join(" or ")
-                ));
-            }
-            last = Some(result?);
-        }
-        Ok(last)
-    }
-}
-
-pub fn is_unknown_route(error: &ClientError) -> bool {
-    let ClientError::Problem(problem) = error else { return false };
-    problem.status == 405 || problem.status == 404 && problem.sentence().contains("openapi.json")
-}
 
 /// Runs `action` for one VM after the other, also after a failure. The exit code is that of the first failure.
 pub async fn for_each_vm(

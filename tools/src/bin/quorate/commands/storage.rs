@@ -15,7 +15,7 @@ use statemachine::storage::{CephAccess, DomainPhase, DomainPlace, DomainStatus, 
 
 use super::Context;
 use super::job::confirm;
-use crate::args::{DomainArgs, StorageCommand, Wait};
+use crate::args::{DomainArgs, StorageCommand};
 use crate::exit::Failure;
 use crate::wait::{self, PollResult};
 use crate::{output, password};
@@ -34,8 +34,9 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
             }
             output::show(context.format, &domains)
         }
+        StorageCommand::Spm => output::show(context.format, &client.spm().await?),
         StorageCommand::Show { domain } => output::show(context.format, &show(context, &domain).await?),
-        StorageCommand::Add(args) => {
+        StorageCommand::Create(args) => {
             let body = definition(context, *args).await?;
             confirm(
                 context,
@@ -78,10 +79,10 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
             let response = client.put(&["v1", "storage", &domain, "key"], &body).await?;
             confirm(context, &response, &format!("storage domain {domain} has its key, and your copy is valid"))
         }
-        StorageCommand::Change { domain, encrypt: Some(by_default), .. } => {
+        StorageCommand::Set { domain, encrypt: Some(by_default), .. } => {
             set_encryption(context, &domain, by_default).await
         }
-        StorageCommand::Change { domain, rename, required, warning, critical, reservations, password_file, .. } => {
+        StorageCommand::Set { domain, rename, required, warning, critical, reservations, password_file, .. } => {
             let password = password_file.as_deref().map(password::read).transpose()?;
             let patch = DomainPatch {
                 name: rename,
@@ -102,7 +103,7 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
         }
         StorageCommand::Activate { domain } => enter(context, &domain, DomainPhase::Active, "active").await,
         StorageCommand::Detach { domain } => enter(context, &domain, DomainPhase::Detached, "detached").await,
-        StorageCommand::Remove { domain, force } => confirm(
+        StorageCommand::Delete { domain, force } => confirm(
             context,
             &client.domain_remove(&domain, force).await?,
             &format!("storage domain {domain} removed from the site; its data is untouched"),
@@ -156,8 +157,7 @@ async fn set_reservations(context: &Context, domain: &str, enabled: bool) -> Res
             None => PollResult::Pending("the hosts are registering".to_owned()),
         })
     };
-    let limit = context.waiting.or_timeout(Wait::SHORT_TIMEOUT);
-    match wait::until(context.format, limit, &format!("storage domain {domain}"), poll).await? {
+    match wait::until(context.format, context.waiting.timeout, &format!("storage domain {domain}"), poll).await? {
         Some(why) => Err(Failure::OperationFailed(why)),
         None => Ok(response),
     }
@@ -232,8 +232,12 @@ async fn import(context: &Context, import: DomainImport) -> Result<(), Failure> 
 }
 
 async fn enter(context: &Context, domain: &str, phase: DomainPhase, label: &str) -> Result<(), Failure> {
+    let is_detaching = matches!(phase, DomainPhase::Detached);
     let patch = DomainPatch { phase: Some(phase), ..DomainPatch::default() };
     let response: WriteResponse = context.client.patch(&["v1", "storage", domain], &patch).await?;
+    if !is_detaching {
+        return confirm(context, &response, &format!("storage domain {domain} is {label}"));
+    }
     if context.waiting.no_wait {
         return confirm(context, &response, &format!("storage domain {domain} is being {label}"));
     }
@@ -243,7 +247,6 @@ async fn enter(context: &Context, domain: &str, phase: DomainPhase, label: &str)
             _ => PollResult::Done(()),
         })
     };
-    let limit = context.waiting.or_timeout(Wait::SHORT_TIMEOUT);
-    wait::until(context.format, limit, &format!("storage domain {domain}"), poll).await?;
+    wait::until(context.format, context.waiting.timeout, &format!("storage domain {domain}"), poll).await?;
     confirm(context, &response, &format!("storage domain {domain} is {label}"))
 }

@@ -1,4 +1,4 @@
-//! `quorate task ...`. Other commands wait on the routes of their own kind, which hosts of earlier releases also serve.
+//! `quorate task ...`.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::job::{confirm, read_queued};
-use crate::args::{Format, TaskCommand, Wait};
+use crate::args::{Format, TaskCommand};
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
@@ -25,7 +25,7 @@ pub async fn run(context: &Context, command: TaskCommand) -> Result<(), Failure>
             output::show(context.format, &tasks)
         }
         TaskCommand::Show { task } => show(context, task).await,
-        TaskCommand::Wait { task, timeout } => wait_for(context, task, timeout).await,
+        TaskCommand::Wait { task } => wait_for(context, task).await,
         TaskCommand::Cancel { task } => {
             let response: WriteResponse =
                 client.post(&["v1", "tasks", &task.to_string(), "cancel"], &EmptyBody {}).await?;
@@ -43,14 +43,15 @@ async fn show(context: &Context, id: TaskId) -> Result<(), Failure> {
     output::show(context.format, &task)
 }
 
-async fn wait_for(context: &Context, id: TaskId, timeout: Duration) -> Result<(), Failure> {
+async fn wait_for(context: &Context, id: TaskId) -> Result<(), Failure> {
+    let timeout = context.waiting.timeout;
     // A wrong server fails here. Later outages are retried, because an upgrade restarts hostd.
     let what = format!("task {id}");
     let path = &["v1", "tasks", &id.to_string()];
     let first = read_queued::<TaskView>(context, path, None);
-    let seq = wait::before_timeout(&what, timeout, Instant::now(), first).await??.applied_seq;
+    let seq = wait::before_timeout(&what, timeout.unwrap_or(Duration::MAX), Instant::now(), first).await??.applied_seq;
     let poll = || async move { read_queued(context, path, Some(seq)).await.map(|task| poll_result(task.item)) };
-    let task = wait::until(context.format, Wait { wait: true, timeout }, &what, poll).await?;
+    let task = wait::until(context.format, timeout, &what, poll).await?;
     output::done(context.format, &task, &format!("task {id} is completed"))
 }
 

@@ -28,7 +28,7 @@ pub async fn run(context: &Context, command: TemplateCommand) -> Result<(), Fail
             if !from.keep_tpm {
                 tpm::warn_of_keys(context, &from.vm, response.seq).await;
             }
-            finish(context, &response, from.follow, &done).await
+            finish(context, &response, &done).await
         }
         TemplateCommand::Delete { template } => confirm(
             context,
@@ -56,7 +56,7 @@ pub async fn clone(context: &Context, args: DuplicateArgs, cluster: Option<&str>
     if !args.keep_tpm {
         tpm::warn_of_keys(context, &body.name, response.seq).await;
     }
-    finish(context, &response, args.follow, &format!("VM {} created", body.name)).await
+    finish(context, &response, &format!("VM {} created", body.name)).await
 }
 
 pub async fn pool(context: &Context, command: PoolCommand) -> Result<(), Failure> {

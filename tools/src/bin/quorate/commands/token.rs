@@ -50,7 +50,7 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<(), Failure
             tokens.items.retain(|token| !limited || token.limited.is_some());
             output::show(context.format, &tokens)
         }
-        TokenCommand::Revoke { id } => {
+        TokenCommand::Delete { id } => {
             let response = context.client.token_revoke(TokenId(id)).await?;
             output::done(context.format, &response, &format!("token {id} revoked (seq {})", response.seq))
         }

@@ -25,7 +25,7 @@ pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure
     match command {
         UserCommand::Show { name } => super::listed::show::<UserDetails>(context, &name).await,
         UserCommand::List => output::show(*format, &client.get::<List<UserDetails>>(&["v1", "users"], &()).await?),
-        UserCommand::Add(args) => {
+        UserCommand::Create(args) => {
             let (user, patch) = user_patch(args)?;
             let result: WriteResponse = client.post(&["v1", "users", user.as_str()], &patch).await?;
             output::done(*format, &result, &format!("user {user} created (seq {})", result.seq))
@@ -58,7 +58,7 @@ pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure
             output::show(*format, &created)
         }
         UserCommand::Totp(command) => super::totp::run(context, command).await,
-        UserCommand::Remove { user } => {
+        UserCommand::Delete { user } => {
             let result = client.user_remove(&user).await?;
             output::done(*format, &result, &format!("user {user} deleted (seq {})", result.seq))
         }
@@ -74,11 +74,11 @@ fn most_similar<'a>(name: &Account, known: &'a [Account]) -> Option<&'a Account>
 
 /// The user's name and the request body. Prompts for the password if `--password` is given.
 fn user_patch(args: UserArgs) -> Result<(String, UserPatch), Failure> {
-    let UserArgs { user, full_name, group, password: prompt, password_file, enabled, disable, enable } = args;
+    let UserArgs { user, full_name, group, password: prompt, password_file, enabled } = args;
     let password =
         password_file.as_deref().map(password::read).or_else(|| prompt.then(password::prompt_new)).transpose()?;
     let groups = group.map(|groups| groups.into_iter().filter(|name| !name.trim().is_empty()).collect());
-    let disabled = enabled.map(|enabled| !enabled).or((disable || enable).then_some(disable));
+    let disabled = enabled.map(|enabled| !enabled);
     Ok((user, UserPatch { full_name, groups, disabled, password }))
 }
 
@@ -130,7 +130,7 @@ pub async fn directory(context: &Context, command: DirectoryCommand) -> Result<(
             output::advise(context.format, advice);
             Ok(())
         }
-        DirectoryCommand::Remove { name } => {
+        DirectoryCommand::Delete { name } => {
             let result = context.client.directory_remove(&name).await?;
             output::done(context.format, &result, &format!("directory {name} deleted (seq {})", result.seq))
         }

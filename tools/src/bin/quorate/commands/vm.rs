@@ -1,5 +1,7 @@
 //! `quorate vm ...`.
 
+use std::time::Duration;
+
 use hostd_api::inventory::VmMetadataPatch;
 use hostd_api::read::{Item, List};
 use hostd_api::spec::VmSpecBody;
@@ -18,12 +20,12 @@ use statemachine::view::VmStatus;
 
 use super::definition::{self, first_boot_files};
 use super::job::confirm;
-use super::steps::{Steps, for_each_vm};
+use super::steps::for_each_vm;
 use super::{
     Context, cluster, console, device_changes, device_notes, devices, disk, export, lookup, machine_type,
     migration_abort, network, provision, ssh, start_blockers, template, vnc,
 };
-use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
+use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand};
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
@@ -32,26 +34,31 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         VmCommand::Create(create_args) => create(context, *create_args).await,
-        VmCommand::Change(change_args) => change(context, *change_args).await,
+        VmCommand::Set(change_args) => change(context, *change_args).await,
         VmCommand::List { search, filters } => {
             let vms: List<VmView> = client.get(&["v1", "vms"], &super::search_query(&filters.narrow(search))).await?;
             super::owners::list(context, &vms).await
         }
+        VmCommand::Why { vm } => start_blockers::why(context, &vm).await,
         VmCommand::Show { vm } => show(context, &vm).await,
-        VmCommand::Start { vms, host, boot_order, cdrom, wait } if boot_order.is_empty() && cdrom.is_empty() => {
-            for_each_vm(context, &vms, async |vm| start(context, vm, host.clone(), wait, None).await).await
+        VmCommand::Start { vms, host, boot_order, cdrom } if boot_order.is_empty() && cdrom.is_empty() => {
+            for_each_vm(context, &vms, async |vm| start(context, vm, host.clone(), context.waiting.timeout, None).await)
+                .await
         }
-        VmCommand::Start { vms, host, boot_order, cdrom, wait } => {
+        VmCommand::Start { vms, host, boot_order, cdrom } => {
             let given = |list: Vec<String>| (!list.is_empty()).then_some(list);
             let images = cdrom.into_iter().map(|path| if path == "none" { String::new() } else { path }).collect();
             let body = VmRunOnce { host, boot_order: given(boot_order), cdroms: given(images) };
-            for_each_vm(context, &vms, async |vm| run_once(context, vm, body.clone(), wait).await).await
+            for_each_vm(context, &vms, async |vm| run_once(context, vm, body.clone()).await).await
         }
-        VmCommand::Stop { vms, power_off, wait } => {
-            for_each_vm(context, &vms, async |vm| super::vm_stop::stop(context, vm, power_off, wait).await).await
+        VmCommand::Stop { power_off: true, shutdown, .. } if context.waiting.no_wait && shutdown.timeout.is_some() => {
+            Err(Failure::Usage("a power-off with --no-wait has nothing to time out; omit --timeout".to_owned()))
         }
-        VmCommand::Reboot { vms, wait } => {
-            for_each_vm(context, &vms, async |vm| super::vm_stop::reboot(context, vm, wait).await).await
+        VmCommand::Stop { vms, power_off, shutdown } => {
+            for_each_vm(context, &vms, async |vm| super::vm_stop::stop(context, vm, power_off, shutdown).await).await
+        }
+        VmCommand::Reboot { vms, shutdown } => {
+            for_each_vm(context, &vms, async |vm| super::vm_stop::reboot(context, vm, shutdown).await).await
         }
         VmCommand::Action(action) => {
             let (vms, verb, outcome) = action.parts();
@@ -60,21 +67,17 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
             })
             .await
         }
-        VmCommand::Migrate { vms, to, wait } => {
-            for_each_vm(context, &vms, async |vm| migrate(context, vm, to.clone(), wait).await).await
+        VmCommand::Migrate { vms, to } => {
+            for_each_vm(context, &vms, async |vm| migrate(context, vm, to.clone()).await).await
         }
         VmCommand::Rebind { vm, host } => {
             let summary = format!("VM {vm} uses the files of host {host}");
             let response = context.client.vm_action(&vm, "rebind", &VmRebind { host }).await?;
             output::done(context.format, &response, &summary)
         }
-        VmCommand::Suspend { vms, wait } => {
-            for_each_vm(context, &vms, async |vm| suspend(context, vm, wait).await).await
-        }
-        VmCommand::Plug { vm, disk, nic, wait } => {
-            devices::plug(context, &vm, PlugBody { disks: disk, nics: nic }, wait).await
-        }
-        VmCommand::Unplug { vm, devices, wait } => devices::unplug(context, &vm, devices, wait).await,
+        VmCommand::Suspend { vms } => for_each_vm(context, &vms, async |vm| suspend(context, vm).await).await,
+        VmCommand::Hotplug { vm, disk, nic } => devices::plug(context, &vm, PlugBody { disks: disk, nics: nic }).await,
+        VmCommand::Hotunplug { vm, devices } => devices::unplug(context, &vm, devices).await,
         VmCommand::Link { vm, nic, state } => devices::link(context, &vm, &nic, &state).await,
         VmCommand::Nic(args) => super::nic::change(context, args).await,
         VmCommand::Capture(args) => super::capture::run(context, args).await,
@@ -82,7 +85,7 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         VmCommand::Dump { vm, file } => super::vm_downloads::dump(context, &vm, &file).await,
         VmCommand::Rdp { vm, file } => super::vm_downloads::rdp(context, &vm, file.as_deref()).await,
         VmCommand::Memory { vm, memory } => devices::memory(context, &vm, memory).await,
-        VmCommand::Screen { vm, picture } => vnc::run(context, &vm, picture.as_deref()).await,
+        VmCommand::Vnc { vm, picture } => vnc::run(context, &vm, picture.as_deref()).await,
         VmCommand::Console { vm, for_duration } => console::run(context, &vm, for_duration).await,
         VmCommand::Connect { vm, port } => ssh::connect(context, &vm, port).await,
         // `commands::run` starts ssh, because that needs the connection options.
@@ -101,7 +104,7 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
 async fn create(context: &Context, mut args: CreateArgs) -> Result<(), Failure> {
     super::instance_type::apply(context, &mut args.machine).await?;
     let chosen_id = args.id;
-    let (start_it, wait, origin) = (args.start, args.wait, args.origin.clone());
+    let (start_it, start_timeout, origin) = (args.start, args.timeout, args.origin.clone());
     let is_from_template = origin.template.is_some();
     let cluster = args.cluster.clone();
     let (firmware, metadata) = (args.machine.firmware, args.metadata.clone().into_patch());
@@ -128,7 +131,7 @@ async fn create(context: &Context, mut args: CreateArgs) -> Result<(), Failure> 
         set_metadata(context, &id, &metadata).await.inspect_err(|_| output::warn(&note))?;
     }
     if start_it {
-        return start(context, &id, None, wait, response.id).await;
+        return start(context, &id, None, Some(start_timeout), response.id).await;
     }
     start_blockers::warn_of_paths(context, &id, &body.spec).await;
     // A VM from a template may inherit HA and the release class.
@@ -224,31 +227,20 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
         || machine.uefi_variables.is_some();
     let before = if names_firmware { Some(context.client.vm(&args.vm, None).await?.item) } else { None };
     let dropped_tags = dropped_tags(context, &args.vm, &metadata).await?;
-    let mut steps = Steps::new(context);
-    if patch != VmPatch::default() {
-        steps.push("its definition", send_change(context, &args.vm, &patch, None));
-    }
     let vm = patch.name.as_deref().unwrap_or(&args.vm);
-    if metadata != VmMetadataPatch::default() {
-        steps.push("its metadata", set_metadata(context, vm, &metadata));
-    }
-    // The move is last, so that a rejected command does not hand the VM to another tenant.
-    if let Some(name) = &args.cluster {
-        steps.push("its cluster", cluster::assign(context, "vms", vm, name.clone()));
-    }
     let rest = VmUpdate {
-        definition: None,
-        metadata: (metadata != VmMetadataPatch::default()).then(|| metadata.clone()),
+        metadata: (metadata != VmMetadataPatch::default()).then_some(metadata),
         cluster: args.cluster.clone(),
-        defer_resize: None,
+        ..VmUpdate::default()
     };
-    let response = steps.run(send_change(context, &args.vm, &patch, Some(&rest))).await?.ok_or_else(|| {
-        Failure::Usage(format!(
+    if patch == VmPatch::default() && rest == VmUpdate::default() {
+        return Err(Failure::Usage(format!(
             "no change specified; see `quorate vm set --help` for the options and `quorate vm show {}` for the \
              current values",
             args.vm
-        ))
-    })?;
+        )));
+    }
+    let response = send_change(context, &args.vm, &patch, &rest).await?;
     if !dropped_tags.is_empty() {
         let tags = dropped_tags.join(", ");
         output::warn(&format!("removed from VM {vm} the tags {tags}; --add-tag keeps the other tags"));
@@ -277,12 +269,7 @@ async fn dropped_tags(context: &Context, vm: &str, patch: &VmMetadataPatch) -> R
 }
 
 /// Sends the patch and reports the devices and options that it drops, because its lists replace those of the VM.
-async fn send_change(
-    context: &Context,
-    vm: &str,
-    patch: &VmPatch,
-    rest: Option<&VmUpdate>,
-) -> Result<WriteResponse, Failure> {
+async fn send_change(context: &Context, vm: &str, patch: &VmPatch, rest: &VmUpdate) -> Result<WriteResponse, Failure> {
     let mut spec = patch.spec.clone().unwrap_or_default();
     if spec.disks.is_none() && spec.nics.is_none() && spec.cdroms.is_none() {
         let result = send_patch(context, vm, patch.clone(), rest).await;
@@ -307,9 +294,8 @@ async fn send_patch(
     context: &Context,
     vm: &str,
     patch: VmPatch,
-    rest: Option<&VmUpdate>,
+    rest: &VmUpdate,
 ) -> Result<WriteResponse, ClientError> {
-    let Some(rest) = rest else { return context.client.vm_change(vm, &patch).await };
     let update = VmUpdate { definition: (patch != VmPatch::default()).then_some(patch), ..rest.clone() };
     context.client.post(&["v1", "vms", vm, "update"], &update).await
 }
@@ -413,27 +399,27 @@ async fn start(
     context: &Context,
     vm: &str,
     host: Option<String>,
-    wait: Wait,
+    timeout: Option<Duration>,
     created: Option<String>,
 ) -> Result<(), Failure> {
     let response = WriteResponse { id: created, ..context.client.vm_start(vm, &VmStart { host }).await? };
-    report_start(context, vm, response, wait, runs).await
+    report_start(context, vm, response, timeout, runs).await
 }
 
-async fn run_once(context: &Context, vm: &str, body: VmRunOnce, wait: Wait) -> Result<(), Failure> {
+async fn run_once(context: &Context, vm: &str, body: VmRunOnce) -> Result<(), Failure> {
     let response = context.client.vm_action(vm, "run-once", &body).await?;
     if body.boot_order.is_none() {
         let advice = "the VM uses its usual boot order; if the image does not come first in it, also use --boot-order";
         output::advise(context.format, advice);
     }
-    report_start(context, vm, response, wait, runs_once).await
+    report_start(context, vm, response, context.waiting.timeout, runs_once).await
 }
 
 async fn report_start(
     context: &Context,
     vm: &str,
     response: WriteResponse,
-    wait: Wait,
+    timeout: Option<Duration>,
     check: fn(&VmView, Seq) -> PollResult<()>,
 ) -> Result<(), Failure> {
     warn_of_boot(context, vm, response.seq).await;
@@ -451,10 +437,10 @@ async fn report_start(
         }
         _ => {}
     }
-    if !wait.wait {
+    if context.waiting.no_wait {
         return output::done(context.format, &response, &format!("VM {name} {outcome} (seq {})", response.seq));
     }
-    let running = wait_for(context, vm, &response, wait, check).await?;
+    let running = wait_for(context, vm, &response, timeout, check).await?;
     let host = running.host_name.as_deref().unwrap_or("-");
     output::done(context.format, &response, &format!("VM {} is Up on host {host} (seq {})", running.name, response.seq))
 }
@@ -467,12 +453,12 @@ pub(super) async fn current_view(context: &Context, vm: &str, seq: Seq) -> Optio
     context.client.vm(vm, Some(seq)).await.ok().map(|shown| shown.item)
 }
 
-async fn migrate(context: &Context, vm: &str, host: Option<String>, wait: Wait) -> Result<(), Failure> {
+async fn migrate(context: &Context, vm: &str, host: Option<String>) -> Result<(), Failure> {
     let response = context.client.vm_migrate(vm, &VmMigrate { host }).await?;
-    if !wait.wait {
+    if context.waiting.no_wait {
         return output::done(context.format, &response, &format!("VM {vm} is being migrated (seq {})", response.seq));
     }
-    let migrated = match wait_for(context, vm, &response, wait, has_migrated).await {
+    let migrated = match wait_for(context, vm, &response, context.waiting.timeout, has_migrated).await {
         Err(Failure::OperationFailed(why)) => {
             let reason = migration_abort::reason(context, vm, response.seq).await;
             return Err(Failure::OperationFailed(reason.map_or(why.clone(), |reason| format!("{reason}; {why}"))));
@@ -543,12 +529,12 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn suspend(context: &Context, vm: &str, wait: Wait) -> Result<(), Failure> {
+async fn suspend(context: &Context, vm: &str) -> Result<(), Failure> {
     let response = context.client.vm_suspend(vm).await?;
-    if !wait.wait {
+    if context.waiting.no_wait {
         return output::done(context.format, &response, &format!("VM {vm} is being suspended (seq {})", response.seq));
     }
-    let suspended = wait_for(context, vm, &response, wait, is_suspended).await?;
+    let suspended = wait_for(context, vm, &response, context.waiting.timeout, is_suspended).await?;
     let file =
         suspended.suspension.map(|it| format!(", {} MiB on host {}", it.bytes.unwrap_or_default() >> 20, it.host_name));
     let message = format!("VM {} is Suspended{} (seq {})", suspended.name, file.unwrap_or_default(), response.seq);
@@ -559,7 +545,7 @@ pub(super) async fn wait_for(
     context: &Context,
     vm: &str,
     response: &WriteResponse,
-    wait: Wait,
+    timeout: Option<Duration>,
     check: impl Fn(&VmView, Seq) -> PollResult<()>,
 ) -> Result<VmView, Failure> {
     let (client, seq) = (&context.client, response.seq);
@@ -578,7 +564,7 @@ pub(super) async fn wait_for(
             }
         })
     };
-    wait::until(context.format, wait, &format!("VM {vm}"), poll).await
+    wait::until(context.format, timeout, &format!("VM {vm}"), poll).await
 }
 
 /// Whether the VM is running after the start request at `since`.

@@ -12,63 +12,71 @@ use statemachine::view::VmStatus;
 use super::Context;
 use super::job::confirm;
 use super::vm::{current_view, wait_for};
-use crate::args::{ShutdownWait, Wait};
+use crate::args::ShutdownArgs;
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{PollResult, format_duration};
 
 /// The command outlasts the timeout of the shutdown by this, so that it sees the result.
 const REPORT_MARGIN: Duration = Duration::from_secs(10);
+const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn stop(context: &Context, vm: &str, power_off: bool, options: ShutdownWait) -> Result<(), Failure> {
+pub async fn stop(context: &Context, vm: &str, power_off: bool, options: ShutdownArgs) -> Result<(), Failure> {
     let response = match power_off {
         true => context.client.vm_stop(vm, StopMode::PowerOff, ShutdownQuery { timeout_s: None }).await?,
         false => context.client.vm_stop(vm, StopMode::Shutdown, shutdown_query(options)).await?,
     };
-    if !options.wait {
+    if context.waiting.no_wait {
         let view = current_view(context, vm, response.seq).await;
         let outcome = if view.is_some_and(|view| view.status == VmStatus::Down) { "Down" } else { "being stopped" };
         return output::done(context.format, &response, &format!("VM {vm} is {outcome} (seq {})", response.seq));
     }
     let stopped = match power_off {
-        true => wait_for(context, vm, &response, wait(options, Duration::ZERO), is_down).await?,
-        false => wait_for(context, vm, &response, wait(options, REPORT_MARGIN), noting_timeout(options, has_shut_down))
-            .await
-            .map_err(|failure| with_power_off_advice(failure, vm))?,
+        true => wait_for(context, vm, &response, wait_timeout(options, Duration::ZERO), is_down).await?,
+        false => wait_for(
+            context,
+            vm,
+            &response,
+            wait_timeout(options, REPORT_MARGIN),
+            noting_timeout(options, has_shut_down),
+        )
+        .await
+        .map_err(|failure| with_power_off_advice(failure, vm))?,
     };
     output::done(context.format, &response, &format!("VM {} is Down (seq {})", stopped.name, response.seq))
 }
 
-pub async fn reboot(context: &Context, vm: &str, options: ShutdownWait) -> Result<(), Failure> {
+pub async fn reboot(context: &Context, vm: &str, options: ShutdownArgs) -> Result<(), Failure> {
     let query = shutdown_query(options);
     let response: WriteResponse =
         context.client.post_with_query(&["v1", "vms", vm, "reboot"], &query, &EmptyBody {}).await?;
-    if !options.wait {
+    if context.waiting.no_wait {
         return confirm(context, &response, &format!("VM {vm} is being rebooted"));
     }
     let running =
-        wait_for(context, vm, &response, wait(options, REPORT_MARGIN), noting_timeout(options, has_rebooted)).await;
+        wait_for(context, vm, &response, wait_timeout(options, REPORT_MARGIN), noting_timeout(options, has_rebooted))
+            .await;
     let running = running.map_err(|failure| with_power_off_advice(failure, vm))?;
     let host = running.host_name.as_deref().unwrap_or("-");
     confirm(context, &response, &format!("VM {} is Up on host {host}", running.name))
 }
 
-fn timeout_s(options: ShutdownWait) -> Option<u32> {
-    let timeout = options.timeout.filter(|_| options.wait)?;
+fn timeout_s(options: ShutdownArgs) -> Option<u32> {
+    let timeout = options.timeout?;
     Some(u32::try_from(timeout.as_millis().div_ceil(1000)).unwrap_or(u32::MAX))
 }
 
-fn shutdown_query(options: ShutdownWait) -> ShutdownQuery {
+fn shutdown_query(options: ShutdownArgs) -> ShutdownQuery {
     ShutdownQuery { timeout_s: timeout_s(options).and_then(NonZeroU32::new) }
 }
 
-fn wait(options: ShutdownWait, margin: Duration) -> Wait {
-    Wait { wait: true, timeout: options.timeout.map_or(Wait::SHORT_TIMEOUT, |timeout| timeout.saturating_add(margin)) }
+fn wait_timeout(options: ShutdownArgs, margin: Duration) -> Option<Duration> {
+    Some(options.timeout.map_or(DEFAULT_WAIT_TIMEOUT, |timeout| timeout.saturating_add(margin)))
 }
 
 /// Explains why the shutdown outlasts the timeout of this command.
 fn noting_timeout(
-    options: ShutdownWait,
+    options: ShutdownArgs,
     check: fn(&VmView, Seq) -> PollResult<()>,
 ) -> impl Fn(&VmView, Seq) -> PollResult<()> {
     move |vm, since| match (check(vm, since), vm.shutdown_timeout_s) {

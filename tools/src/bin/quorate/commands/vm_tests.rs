@@ -157,8 +157,8 @@ fn unknown_field_and_missing_boot_source_are_rejected() {
 
 #[test]
 fn patch_contains_only_the_specified_fields() {
-    let argv = ["quorate", "vm", "change", "web1", "--memory", "2GiB", "--no-disks"];
-    let Command::Vm(VmCommand::Change(args)) = Cli::try_parse_from(argv).unwrap().command else { panic!() };
+    let argv = ["quorate", "vm", "set", "web1", "--memory", "2GiB", "--no-disks"];
+    let Command::Vm(VmCommand::Set(args)) = Cli::try_parse_from(argv).unwrap().command else { panic!() };
     let json = serde_json::to_value(patch(&args, "web1", VmSpecBody::default()).unwrap()).unwrap();
     assert_eq!(json, serde_json::json!({"spec": {"memory_mib": 2048, "disks": []}}));
 }

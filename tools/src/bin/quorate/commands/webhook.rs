@@ -60,7 +60,7 @@ pub async fn run(context: &Context, command: WebhookCommand) -> Result<(), Failu
                 &format!("webhook {name} saved; it receives new events (seq {})", response.seq),
             )
         }
-        WebhookCommand::Remove { name } => {
+        WebhookCommand::Delete { name } => {
             let response = client.webhook_remove(&name).await?;
             output::done(context.format, &response, &format!("webhook {name} deleted (seq {})", response.seq))
         }

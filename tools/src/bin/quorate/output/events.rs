@@ -67,7 +67,7 @@ impl Names {
 pub struct EventLines {
     format: Format,
     names: Names,
-    /// For the events that come without a sentence: those of dry runs and of older hosts.
+    /// For the events that come without a sentence, such as those of a dry run.
     history: NameHistory,
     header_due: bool,
 }

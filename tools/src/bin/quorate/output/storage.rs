@@ -5,7 +5,7 @@ use hostd_api::storage::{
     DiskDetails, DiskView, DomainEncryption, DomainFound, DomainReservations, DomainView, JobView, PoolView,
     SnapshotView, TemplateView, VmSnapshots,
 };
-use statemachine::storage::{Allocation, DomainPlace, SpaceLevel, format_size};
+use statemachine::storage::{Allocation, DomainPlace, SnapshotSchedule, SpaceLevel, format_size};
 
 use super::fields::moment;
 use super::table::{memory, or_dash, yes_no};
@@ -201,24 +201,22 @@ impl Tabular for List<SnapshotView> {
     }
 }
 
-/// Has `items` like every list, and `item` as in earlier releases.
 #[derive(serde::Serialize)]
 pub struct SnapshotList {
     #[serde(flatten)]
     list: List<SnapshotView>,
-    item: VmSnapshots,
+    schedule: Option<SnapshotSchedule>,
 }
 
 impl From<Item<VmSnapshots>> for SnapshotList {
     fn from(Item { applied_seq, item }: Item<VmSnapshots>) -> SnapshotList {
-        SnapshotList { list: List { applied_seq, items: item.snapshots.clone() }, item }
+        SnapshotList { list: List { applied_seq, items: item.snapshots }, schedule: item.schedule }
     }
 }
 
 impl Show for SnapshotList {
     fn table(&self) -> String {
         let schedule = self
-            .item
             .schedule
             .map(|it| format!("schedule: every {}, keeping {}\n", super::interval(it.every_minutes), it.keep));
         self.list.table() + &schedule.unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Output of `quorate why`: the scheduler's recorded filter results and scores.
+//! Output of `quorate vm why`: the scheduler's recorded filter results and scores.
 
 use hostd_api::read::Item;
 use hostd_api::vm::PlacementExplanationView;

@@ -52,6 +52,8 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("backup", "create", "run start"),
     ("backup", "repository", "repo repos repositories"),
     ("backup", "schedule", "schedules"),
+    // Otherwise `affinity status` would list the groups, and succeed although a rule is violated.
+    ("affinity", "violations", "status"),
     ("role", "grant", "assign add"),
     ("security-group", "allow", "add-rule"),
     ("security-group", "revoke", "remove-rule delete-rule"),
@@ -78,8 +80,6 @@ const OPTIONS: &[(&str, &str, &str)] = &[
     ("snapshot create", "memory", "vmstate"),
     ("backup restore", "as", "name new-name"),
     ("backup repository create", "directory", "path dir"),
-    // A moved command is parsed under both of its names.
-    ("repository create", "directory", "path dir"),
     ("pool create", "size", "count"),
     ("pool set", "size", "count"),
     ("vm create", "storage", "domain storage-domain datastore"),
@@ -106,15 +106,14 @@ const OPTIONS: &[(&str, &str, &str)] = &[
 ];
 
 /// Their `set` resets the settings that it is not given, which `edit` or `update` would not suggest.
-pub const REPLACING_NOUNS: [&str; 5] =
-    ["backup schedule", "webhook", "network profile", "network mac-pool", "mac-pool"];
+pub const REPLACING_NOUNS: [&str; 4] = ["backup schedule", "webhook", "network profile", "network mac-pool"];
 
 pub fn add(mut command: Command, path: &str) -> Command {
     let is_replaced = REPLACING_NOUNS.contains(&path);
     let applies = |row: &&(&str, &str, &str)| row.0 == "*" || row.0 == path;
     for &(_, name, aliases) in COMMANDS.iter().filter(applies).filter(|row| row.1 != "set" || !is_replaced) {
         let unused: Vec<&str> = aliases.split(' ').filter(|alias| command.find_subcommand(alias).is_none()).collect();
-        if let Some(child) = command.get_subcommands_mut().find(|it| it.get_name() == name && !it.is_hide_set()) {
+        if let Some(child) = command.get_subcommands_mut().find(|it| it.get_name() == name) {
             *child = std::mem::take(child).aliases(unused);
         }
     }

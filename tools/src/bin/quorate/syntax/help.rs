@@ -31,7 +31,7 @@ pub(super) const TOPICS: [(&str, &str, &str); 14] = [
 
 /// The options that `-h` shows of commands that have far too many.
 pub(super) const COMMON_OPTIONS: [(&str, &str); 2] = [
-    ("vm create", "image template size storage instance-type vcpus memory nic os ha user ssh-key start wait"),
+    ("vm create", "image template size storage instance-type vcpus memory nic os ha user ssh-key start no-wait"),
     ("vm set", "rename vcpus memory cdrom boot-order ha run-strategy description add-tag remove-tag cluster"),
 ];
 

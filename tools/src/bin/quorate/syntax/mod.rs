@@ -23,28 +23,23 @@ use clap::{ArgMatches, FromArgMatches};
 
 use crate::args::Cli;
 pub use tree::{command, visible_subcommands};
-pub use waiting::{WaitOptions, ignores_timeout};
+pub use waiting::WaitOptions;
 
 /// Also returns the matches, which distinguish options from default values and environment variables.
 pub fn parse(root: &mut clap::Command, typed: &[OsString]) -> Result<(Cli, ArgMatches), clap::Error> {
     let words = shortcuts::expand(root, typed);
     let listing = shortcuts::list_without_name(&line::CommandLine::new(root, &words));
     let words = listing.unwrap_or(words);
-    // Errors and help come from this pass, so that they name the command as the user knows it.
-    let mut matches = root.try_get_matches_from_mut(&words).map_err(|error| tips::add(error, root, &words))?;
-    if let Some(defined) = tree::as_defined(root, &words) {
-        matches = root.try_get_matches_from_mut(defined)?;
-    }
+    let matches = root.try_get_matches_from_mut(&words).map_err(|error| tips::add(error, root, &words))?;
     Ok((Cli::from_arg_matches(&matches)?, matches))
 }
 
 /// Like [`parse`], without the time to build the whole tree. `None` for a line that needs it: one with an error, a
-/// request for help, a shortcut or a moved command.
+/// request for help or a shortcut.
 pub fn parse_plain(typed: &[OsString]) -> Option<(Cli, ArgMatches)> {
     let root = tree::partial(typed);
     let is_plain = shortcuts::expand(&root, typed) == typed
-        && shortcuts::list_without_name(&line::CommandLine::new(&root, typed)).is_none()
-        && tree::as_defined(&root, typed).is_none();
+        && shortcuts::list_without_name(&line::CommandLine::new(&root, typed)).is_none();
     let matches = is_plain.then(|| root.try_get_matches_from(typed))?.ok()?;
     Some((Cli::from_arg_matches(&matches).ok()?, matches))
 }

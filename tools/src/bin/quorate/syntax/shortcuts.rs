@@ -47,17 +47,8 @@ type RewriteRule = fn(&CommandLine) -> Option<Vec<OsString>>;
 
 pub fn expand(root: &Command, typed: &[OsString]) -> Vec<OsString> {
     // One phrase can lead to another: `security group rule list`.
-    let rules: [RewriteRule; 9] = [
-        noun_and_verb,
-        file_named_ovirt,
-        phrases::rewrite,
-        phrases::rewrite,
-        rename,
-        flags,
-        devices,
-        none_values,
-        named_positionals,
-    ];
+    let rules: [RewriteRule; 8] =
+        [noun_and_verb, phrases::rewrite, phrases::rewrite, rename, flags, devices, none_values, named_positionals];
     rules.iter().fold(typed.to_vec(), |words, rule| {
         let rewritten = rule(&CommandLine::new(root, &words));
         rewritten.unwrap_or(words)
@@ -84,13 +75,6 @@ fn noun_and_verb(line: &CommandLine) -> Option<Vec<OsString>> {
     };
     let command = line.root.find_subcommand(noun)?;
     (command.find_subcommand(verb).is_some() || noun == "events").then(|| line.with(&[noun, verb], rest))
-}
-
-/// `import ovirt` without a URL imports the file with that name, if there is one.
-fn file_named_ovirt(line: &CommandLine) -> Option<Vec<OsString>> {
-    let has_url = line.rest.iter().any(|word| word.to_string_lossy().contains("://"));
-    let is_file = line.path == ["import", "ovirt"] && !has_url && std::path::Path::new("ovirt").is_file();
-    is_file.then(|| line.with(&["import", "./ovirt"], line.rest))
 }
 
 /// `NOUN rename OLD NEW`.

@@ -24,7 +24,7 @@ pub fn add(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::
     let can_rename = line.command.find_subcommand("set").is_some_and(|set| find_option(set, "--rename").is_some());
     let rename =
         (can_rename && typed == "rename").then(|| format!("use 'quorate {command} set NAME --rename NEW_NAME'"));
-    let Some(tip) = rename.or_else(|| tip(&command, typed)) else {
+    let Some(tip) = rename.or_else(|| tip(&command, typed)).or_else(|| missing_noun(&line, typed)) else {
         // clap lists every similar name and alias, with the closest one last.
         if let Some(ContextValue::Strings(similar)) = error.get(ContextKind::SuggestedSubcommand) {
             let closest = similar.last().cloned().into_iter().collect();
@@ -44,6 +44,16 @@ pub fn add(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::
     }
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     error
+}
+
+/// For a top-level word that is a subcommand of exactly one noun, such as `recover`.
+fn missing_noun(line: &CommandLine, typed: &str) -> Option<String> {
+    let has_typed = |noun: &&Command| visible_subcommands(noun).any(|child| child.get_name() == typed);
+    let nouns: Vec<&Command> = visible_subcommands(line.root).filter(has_typed).collect();
+    match nouns[..] {
+        [noun] if line.path.is_empty() => Some(format!("use 'quorate {} {typed}'", noun.get_name())),
+        _ => None,
+    }
 }
 
 fn tip(command: &str, typed: &str) -> Option<String> {
@@ -90,7 +100,7 @@ fn tip(command: &str, typed: &str) -> Option<String> {
         ("" | "vm", "ha") => "use 'quorate vm set VM --ha true'",
         ("vm reboot", "--hard" | "--force") => "use 'quorate vm reset VM'",
         ("vm delete", "--force" | "-f" | "--purge") => {
-            "'--yes' skips the prompt; stop a running VM first with 'quorate vm stop VM --power-off --wait'"
+            "'--yes' skips the prompt; stop a running VM first with 'quorate vm stop VM --power-off'"
         }
         ("" | "vm" | "host", "stats" | "metrics" | "top" | "usage") => "use 'quorate top', or 'quorate report usage'",
         ("" | "vm", "cdrom" | "eject" | "insert" | "change-media") | ("vm set", "--iso") => {
@@ -123,7 +133,7 @@ fn tip(command: &str, typed: &str) -> Option<String> {
             "use '--daily HH:MM' or '--interval DURATION'"
         }
         ("" | "host", "cordon") | ("host", "disable" | "reboot" | "shutdown") => {
-            "to take a host out of service and migrate its VMs, use 'quorate host maintenance HOST --wait'"
+            "to take a host out of service and migrate its VMs, use 'quorate host maintenance HOST'"
         }
         ("" | "host" | "cluster", "upgrade") => "use 'quorate site upgrade [HOST]'",
         ("cluster", "add-host" | "join") => "use 'quorate host set HOST --cluster CLUSTER'",
@@ -158,6 +168,8 @@ mod tests {
             ("vm change a --sockets=2", "--vcpus"),
             ("rollback a b", "quorate snapshot restore"),
             ("node create n4", "quorate host add"),
+            ("recover", "quorate site recover"),
+            ("why a", "quorate vm why"),
             ("netwrok list", "similar"),
             ("stauts", "exists: 'status'"),
         ] {

@@ -6,54 +6,16 @@ use std::ffi::OsString;
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction, Command, CommandFactory};
 
-use super::line::CommandLine;
 use super::{aliases, waiting};
 use crate::args::Cli;
 
-/// Top-level commands of `args`, with the noun and the name under which they are shown. The original is hidden.
-const MOVED: [(&str, &str, &str); 10] = [
-    ("why", "vm", "why"),
-    ("spm", "storage", "spm"),
-    ("store", "host", "store"),
-    ("fencing", "site", "fencing"),
-    ("diff", "site", "diff"),
-    ("state", "site", "state"),
-    ("recover", "site", "recover"),
-    ("mac-pool", "network", "mac-pool"),
-    ("custom-role", "role", "custom"),
-    ("repository", "backup", "repository"),
-];
-
 pub fn command() -> Command {
-    build(&|_| true)
+    with_conventions(Cli::command(), "", &|_| true)
 }
 
 /// A tree that is complete only for the commands whose names or aliases are among `words`.
 pub fn partial(words: &[OsString]) -> Command {
-    build(&|name| words.iter().any(|word| word == name))
-}
-
-fn build(is_needed: &dyn Fn(&str) -> bool) -> Command {
-    let mut root = Cli::command();
-    for (defined, noun, name) in MOVED {
-        let copy = root.find_subcommand_mut(defined).map(|original| {
-            let shown = std::mem::take(original);
-            *original = shown.clone().hide(true);
-            shown.name(name)
-        });
-        if let Some(parent) = root.find_subcommand_mut(noun) {
-            let order = parent.get_subcommands().count();
-            *parent = std::mem::take(parent).subcommands(copy.map(|copy| copy.display_order(order)));
-        }
-    }
-    with_conventions(root, "", is_needed)
-}
-
-/// The line of a moved command, with the name that `args` defines.
-pub fn as_defined(root: &Command, words: &[OsString]) -> Option<Vec<OsString>> {
-    let line = CommandLine::new(root, words);
-    let (defined, ..) = MOVED.into_iter().find(|&(_, noun, name)| line.path.starts_with(&[noun, name]))?;
-    Some(line.with(&[&[defined][..], &line.path[2..]].concat(), line.rest))
+    with_conventions(Cli::command(), "", &|name| words.iter().any(|word| word == name))
 }
 
 pub fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {

@@ -1,69 +1,111 @@
-//! Gives every long command `--wait`, `--no-wait` and `--timeout`. The option that it defines sets its default.
+//! Defines the wait options of all long commands. Such a command waits unless it gets `--no-wait`.
 
 use std::time::Duration;
 
-use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::line::find_option;
-use crate::args::{Follow, Wait, parse_duration};
+use crate::args::parse_duration;
 
-/// Commands that wait by default, and read all three options from [`WaitOptions`], with their default timeout.
-const WAITING: [(&str, &str); 9] = [
-    ("backup restore-lost", "none"),
-    ("disk attach", "2m"),
-    ("disk detach", "2m"),
-    ("site address set", "2m"),
-    ("site backup", "none"),
-    ("snapshot commit", "none"),
-    ("snapshot undo", "none"),
-    ("storage detach", "2m"),
-    ("storage set", "2m"),
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Starts an operation, and waits for it.
+    Operation,
+    /// Its purpose is to wait, so it takes only `--timeout`.
+    WaitOnly,
+    /// Defines its own `--timeout`, which is that of the guest's shutdown, and so also applies with `--no-wait`.
+    Shutdown,
+    /// Looks long because it removes data, but is one commit. It accepts the options, and has nothing to wait for.
+    Deletion,
+}
+
+/// The long commands, with their default timeouts.
+const COMMANDS: &[(&str, Kind, Option<&str>)] = &[
+    ("backup create", Kind::Operation, None),
+    ("backup delete", Kind::Deletion, None),
+    ("backup drill", Kind::Operation, None),
+    ("backup repository copy", Kind::Operation, None),
+    ("backup repository prune", Kind::Operation, None),
+    ("backup repository rebuild-ledger", Kind::Operation, None),
+    ("backup repository verify", Kind::Operation, None),
+    ("backup restore", Kind::Operation, None),
+    ("backup restore-lost", Kind::Operation, None),
+    ("backup resume", Kind::Operation, None),
+    ("backup verify", Kind::Operation, None),
+    ("backup wait", Kind::WaitOnly, None),
+    ("disk adopt", Kind::Operation, None),
+    ("disk attach", Kind::Operation, Some("2m")),
+    ("disk copy", Kind::Operation, None),
+    ("disk create", Kind::Operation, None),
+    ("disk delete", Kind::Deletion, None),
+    ("disk detach", Kind::Operation, Some("2m")),
+    ("disk move", Kind::Operation, None),
+    ("disk resize", Kind::Operation, None),
+    ("disk sparsify", Kind::Operation, None),
+    ("host activate", Kind::Operation, Some("2m")),
+    // Longer than any migration and shutdown timeouts that `hostd.toml` allows.
+    ("host drain", Kind::WaitOnly, Some("30m")),
+    ("host maintenance", Kind::Operation, Some("2m")),
+    ("host power", Kind::Operation, Some("2m")),
+    ("image-source create", Kind::Operation, None),
+    ("image-source refresh", Kind::Operation, None),
+    ("init", Kind::Operation, Some("2m")),
+    ("job wait", Kind::WaitOnly, None),
+    ("join", Kind::Operation, Some("2m")),
+    ("site address set", Kind::Operation, Some("2m")),
+    ("site backup", Kind::Operation, None),
+    ("site upgrade", Kind::Operation, None),
+    ("snapshot commit", Kind::Operation, None),
+    ("snapshot create", Kind::Operation, None),
+    ("snapshot delete", Kind::Operation, None),
+    ("snapshot preview", Kind::Operation, None),
+    ("snapshot restore", Kind::Operation, None),
+    ("snapshot undo", Kind::Operation, None),
+    ("standby create", Kind::Operation, None),
+    ("standby failover", Kind::Operation, None),
+    ("storage detach", Kind::Operation, Some("2m")),
+    ("storage set", Kind::Operation, Some("2m")),
+    ("task wait", Kind::WaitOnly, Some("24h")),
+    ("template create", Kind::Operation, None),
+    ("template delete", Kind::Deletion, None),
+    ("vm clone", Kind::Operation, None),
+    ("vm create", Kind::Operation, None),
+    ("vm delete", Kind::Deletion, None),
+    ("vm hotplug", Kind::Operation, Some("2m")),
+    ("vm hotunplug", Kind::Operation, Some("2m")),
+    ("vm migrate", Kind::Operation, Some("2m")),
+    ("vm reboot", Kind::Shutdown, None),
+    ("vm start", Kind::Operation, Some("2m")),
+    ("vm stop", Kind::Shutdown, None),
+    ("vm suspend", Kind::Operation, Some("2m")),
 ];
-
-/// Commands whose purpose is to wait, so that they take only a timeout.
-const ALWAYS_WAITING: [(&str, &str); 3] = [("backup wait", "none"), ("host drain", "30m"), ("job wait", "none")];
-
-/// Commands that remove data, and so look like long ones. The deletion is one commit, and the space is freed later.
-const DELETING: [&str; 4] = ["backup delete", "disk delete", "template delete", "vm delete"];
 
 const NO_WAIT: &str = "no_wait";
 /// Differs from the ID of a command's own `--timeout`, which must not limit its storage jobs.
 const TIMEOUT: &str = "wait_timeout";
 
 pub fn add_options(command: Command, path: &str) -> Command {
-    let timeout_in = |table: &[(&str, &'static str)]| table.iter().find(|row| row.0 == path).map(|row| row.1);
-    if let Some(default) = timeout_in(&ALWAYS_WAITING) {
-        return command.arg(timeout(default));
+    let Some(&(_, kind, default_timeout)) = COMMANDS.iter().find(|row| row.0 == path) else { return command };
+    let has_own_timeout = find_option(&command, "--timeout").is_some();
+    let timeout_id = if has_own_timeout { "timeout" } else { TIMEOUT };
+    let timeout = Arg::new(TIMEOUT)
+        .long("timeout")
+        .value_name("DURATION")
+        .value_parser(parse_duration)
+        .default_values(default_timeout)
+        .hide(kind == Kind::Deletion)
+        .help("Stop waiting after this time, with exit code 5");
+    let command = command.next_help_heading(None::<&str>);
+    if kind == Kind::WaitOnly {
+        return command.arg(timeout);
     }
-    let has = |name: &str| find_option(&command, name).is_some();
-    let (has_wait, has_no_wait, has_timeout) = (has("--wait"), has("--no-wait"), has("--timeout"));
-    let is_deleting = DELETING.contains(&path);
-    let Some(default) = timeout_in(&WAITING).or((has_wait || has_no_wait || is_deleting).then_some("none")) else {
-        return command;
-    };
     let flag = |id: &'static str, long: &'static str| Arg::new(id).long(long).action(ArgAction::SetTrue);
-    let wait = flag("wait", "wait").conflicts_with(NO_WAIT).help("Wait for the operation to complete [default]");
     let no_wait = flag(NO_WAIT, "no-wait")
-        .conflicts_with("wait")
-        .conflicts_with_all(has_timeout.then_some("timeout"))
-        .help(format!("Return once the operation has begun{}", if has_wait { " [default]" } else { "" }));
-    let limit = timeout(default).conflicts_with(NO_WAIT);
-    let limit = if has_wait { limit.requires("wait") } else { limit };
-    if is_deleting {
-        let wait = wait.help("Return once the object is deleted, as always; its space is freed later");
-        return command.args([wait, no_wait.hide(true), limit.hide(true)]);
-    }
-    command
-        .next_help_heading(None::<&str>)
-        .args((!has_wait).then_some(wait))
-        .args((!has_no_wait).then_some(no_wait))
-        .args((!has_timeout).then_some(limit))
-}
-
-fn timeout(default: &str) -> Arg {
-    let help = format!("Stop waiting after this time, with exit code 5 [default: {default}]");
-    Arg::new(TIMEOUT).long("timeout").value_name("DURATION").value_parser(parse_duration).help(help)
+        .conflicts_with_all((kind != Kind::Shutdown).then_some(timeout_id))
+        .hide(kind == Kind::Deletion)
+        .help("Return once the operation has begun");
+    let wait = flag("wait", "wait").conflicts_with(NO_WAIT).hide(true);
+    command.args([wait, no_wait]).args((!has_own_timeout).then_some(timeout))
 }
 
 /// A timeout without a unit is in seconds, as in `qm`, `virsh` and `timeout`. Other durations have no customary unit.
@@ -77,20 +119,11 @@ pub fn with_seconds(option: Arg) -> Arg {
     })
 }
 
-/// Whether the command has a `--timeout`, but does not wait. Releases accept that, so it cannot be an error.
-pub fn ignores_timeout(matches: &ArgMatches) -> bool {
-    if let Some((_, child)) = matches.subcommand() {
-        return ignores_timeout(child);
-    }
-    matches!(matches.try_get_one::<bool>("wait"), Ok(Some(false)))
-        && matches!(matches.try_contains_id("timeout"), Ok(true))
-        && matches.value_source("timeout") == Some(ValueSource::CommandLine)
-}
-
 /// The values of the options that [`add_options`] has added.
 #[derive(Debug, Clone, Copy)]
 pub struct WaitOptions {
     pub no_wait: bool,
+    /// The limit of each wait of the command, if it has one.
     pub timeout: Option<Duration>,
 }
 
@@ -104,12 +137,46 @@ impl WaitOptions {
             },
         }
     }
+}
 
-    pub fn or_timeout(self, default: Duration) -> Wait {
-        Wait { wait: !self.no_wait, timeout: self.timeout.unwrap_or(default) }
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    use super::*;
+    use crate::syntax;
+
+    /// `--no-wait`, and the timeout in seconds.
+    fn options(line: &str) -> (bool, Option<u64>) {
+        let words: Vec<OsString> = format!("quorate {line}").split(' ').map(OsString::from).collect();
+        let (_, matches) = syntax::parse(&mut syntax::command(), &words).unwrap();
+        let WaitOptions { no_wait, timeout } = WaitOptions::of(&matches);
+        (no_wait, timeout.map(|timeout| timeout.as_secs()))
     }
 
-    pub fn follow(self) -> Follow {
-        Follow { no_wait: self.no_wait }
+    #[test]
+    fn every_row_names_a_command() {
+        let root = syntax::command();
+        for (path, ..) in COMMANDS {
+            let command = path.split(' ').try_fold(&root, |parent, name| parent.find_subcommand(name));
+            assert!(command.is_some_and(|command| find_option(command, "--timeout").is_some()), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_long_command_waits_unless_it_gets_no_wait() {
+        assert_eq!(options("vm start a"), (false, Some(120)));
+        assert_eq!(options("vm start a --wait"), (false, Some(120)));
+        assert_eq!(options("host maintenance a --timeout 10m"), (false, Some(600)));
+        assert_eq!(options("site upgrade"), (false, None));
+        assert_eq!(options("site upgrade --timeout 5"), (false, Some(5)));
+        assert_eq!(options("disk move a b --no-wait"), (true, None));
+        assert!(options("vm migrate a --no-wait").0);
+    }
+
+    #[test]
+    fn the_own_timeout_of_a_command_does_not_limit_its_storage_jobs() {
+        assert_eq!(options("vm create a --start --timeout 5s"), (false, None));
+        assert_eq!(options("vm stop a --no-wait --timeout 10m"), (true, None));
     }
 }

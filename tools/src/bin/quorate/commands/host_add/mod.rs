@@ -21,7 +21,7 @@ use statemachine::view::HostStatus;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::Context;
-use crate::args::{HostAddArgs, Wait};
+use crate::args::HostAddArgs;
 use crate::exit::Failure;
 use crate::output::{self, Show};
 use crate::wait::{self, PollResult};
@@ -215,8 +215,7 @@ async fn wait_for_heartbeat(context: &Context, id: HostId, plan: &HostPlan) -> R
             Some(status) => PollResult::Done(status),
         })
     };
-    let limit = Wait { wait: true, timeout: HEARTBEAT_TIMEOUT };
-    wait::until(context.format, limit, &format!("host {}", plan.in_site.0), poll).await
+    wait::until(context.format, Some(HEARTBEAT_TIMEOUT), &format!("host {}", plan.in_site.0), poll).await
 }
 
 /// Identifies the tokens for a host, including those of a run that was killed.

@@ -1,7 +1,7 @@
 //! Sends an image in one pass, and resumes where the site's copy ends.
 //!
 //! Each frame has a checksum. What an earlier or failed request left is read back and compared before the upload
-//! continues behind it. A site with older hosts gets the SHA-256 first, and then the plain file.
+//! continues behind it.
 
 use std::io;
 use std::ops::Range;
@@ -32,7 +32,6 @@ struct Transfer<'a> {
     image: &'a ImageFile,
     disk: &'a str,
     bar: ProgressBar,
-    uses_frames: bool,
     /// The host verifies the whole file at the end.
     has_sha256: bool,
     /// The site is known to have this file up to here.
@@ -75,9 +74,8 @@ impl ImageFile {
         let begun = disk::find(context, &new.name).await?.and_then(|disk| Some((disk.id, disk.job?, disk.upload?)));
         let begun = begun.filter(|_| !context.client.is_dry_run());
         // Only a checksum shows that a device was written during the upload.
-        let needs_sha256 = self.version.is_none()
-            || begun.as_ref().is_some_and(|(.., upload)| upload.image.sha256.is_some())
-            || !frame_io::is_supported(context).await?;
+        let needs_sha256 =
+            self.version.is_none() || begun.as_ref().is_some_and(|(.., upload)| upload.image.sha256.is_some());
         let sha256 = needs_sha256.then(|| {
             self.checksum(&digest::SHA256, 0..self.bytes(), job::bar(context, "checksum".to_owned(), self.bytes()))
         });
@@ -116,7 +114,6 @@ impl ImageFile {
             image: self,
             disk: id,
             bar: job::bar(context, "upload".to_owned(), self.bytes()),
-            uses_frames: frame_io::is_supported(context).await?,
             has_sha256: false,
             verified_bytes: 0,
             received_bytes: 0,
@@ -174,7 +171,7 @@ impl Transfer<'_> {
         }
         while self.received_bytes < image.bytes {
             let start = self.received_bytes - self.received_bytes % ALIGNMENT as u64;
-            let end = if self.uses_frames { image.bytes.min(start + REQUEST_BYTES) } else { image.bytes };
+            let end = image.bytes.min(start + REQUEST_BYTES);
             self.verified_bytes = start;
             let sent = tokio::select! {
                 sent = self.request(start..end) => sent?,
@@ -190,7 +187,7 @@ impl Transfer<'_> {
 
     /// After the job has ended: another client may have finished it, with another file of the same size.
     fn check_own_upload(&self) -> Result<(), Failure> {
-        let is_own = self.has_sha256 || !self.uses_frames || self.bar.position() == self.image.bytes();
+        let is_own = self.has_sha256 || self.bar.position() == self.image.bytes();
         let why =
             "another command finished this upload, possibly with another file; delete the disk, and upload it again";
         if is_own { Ok(()) } else { Err(failed(&self.image.path, why)) }
@@ -219,10 +216,6 @@ impl Transfer<'_> {
 
     async fn request(&self, range: Range<u64>) -> Result<UploadView, Failure> {
         let (client, image) = (&self.context.client, self.image);
-        if !self.uses_frames {
-            let body = || Body::wrap_stream(futures::stream::iter(image.pieces(range.start, self.bar.clone())));
-            return Ok(client.upload(self.disk, range.clone(), body).await?);
-        }
         let read_error = Arc::new(OnceLock::new());
         let body = || self.frames(range.clone(), read_error.clone());
         let sent = client.upload_frames(self.disk, range.clone(), image.bytes(), body).await;
