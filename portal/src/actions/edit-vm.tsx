@@ -13,7 +13,7 @@ import { RequestError } from "../components/request-error.tsx";
 import { leaveForms } from "../components/unsaved-input.tsx";
 import { isStored } from "../disks.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useUpgrade } from "../machine-type.ts";
+import { upgradeOf } from "../machine-type.ts";
 import { vmPage } from "../page-paths.ts";
 import { CloudInitFields } from "../vms/cloud-init-fields.tsx";
 import type { VmDetails } from "../vms/details.ts";
@@ -152,7 +152,7 @@ function FirmwareGroup({ form, view }: Props) {
   const { draft } = form;
   const before = editDraft(view);
   const current = machineOf({ ...draft, version: before.version });
-  const upgrade = useUpgrade(view.id, current);
+  const upgrade = upgradeOf(current);
   // Settings that the new firmware lacks are visibly turned off with it.
   const change = (changes: Partial<EditDraft>) =>
     form.change({

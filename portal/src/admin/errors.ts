@@ -38,8 +38,9 @@ const REMEDY_PATTERNS: Partial<Record<Remedy, RegExp>> = {
   discover: /`quorate storage discover PORTAL` lists the targets/,
   scanListsAll: /--dry-run lists all/,
   force: /add --force/,
-  addExisting: /use `quorate repository import` with its recovery key/,
-  createRepository: /use `quorate repository create`/,
+  // A leader of release 0.4 omits `backup`.
+  addExisting: /use `quorate(?: backup)? repository import` with its recovery key/,
+  createRepository: /use `quorate(?: backup)? repository create`/,
   nameDisks: /name the devices to overwrite with --disk/,
 };
 

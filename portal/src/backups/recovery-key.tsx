@@ -36,7 +36,7 @@ function locationOptions(location: Schema<"RepositoryLocation">): string {
   return `--s3 ${shellQuote(url)} --region ${shellQuote(region)} ${credentials}${ca ? " --s3-ca-file CA_FILE" : ""}`;
 }
 
-/** The text of `quorate repository key`. It is not translated, because `--key-file` looks for the line `Recovery key:`. */
+/** The text of `quorate backup repository key`. It is not translated, because `--key-file` looks for the line `Recovery key:`. */
 function sheetText({ site, repository, key }: RecoveryKey): string {
   const { name, location } = repository;
   const options = locationOptions(location);

@@ -77,7 +77,7 @@ export const messagesInKorean: MessageCatalog = {
   "watchdog-not-suspended": ({ hosts }) =>
     `펜싱이 비활성화되어 있지만 워치독이 아직 ${hosts} 호스트를 재시작할 수 있습니다. 이전 릴리스의 quorate-watchdog은 호스트를 재부팅해야 교체됩니다.`,
   "fencing-disarmed": ({ seq }) =>
-    `seq ${seq}부터 펜싱이 비활성화되어 장애 호스트의 가상 머신이 다시 시작되지 않습니다. 작업이 끝나면 실행하십시오: \`quorate fencing arm\``,
+    `seq ${seq}부터 펜싱이 비활성화되어 장애 호스트의 가상 머신이 다시 시작되지 않습니다. 작업이 끝나면 실행하십시오: \`quorate site fencing arm\``,
   "fence-device-fails": ({ host, device, why }) =>
     `${host} 호스트의 ${device} 펜스 장치에 오류가 있습니다${detail(why)}. 해결한 뒤: \`quorate fence-device test ${host}\``,
   "cluster-lacks-reserve": ({ cluster, host, vms }) =>
@@ -96,7 +96,7 @@ export const messagesInKorean: MessageCatalog = {
   "leader-hangs": () => "리더의 디스크 I/O 또는 로그 적용이 지연되어 리더 역할을 다른 호스트로 넘깁니다. data_dir의 디스크를 확인하십시오.",
   "leader-refused": () => "다른 호스트가 응답은 하지만 이 리더의 요청을 거부합니다. 호스트의 시계와 부하를 확인하십시오.",
   "log-restored": () =>
-    "이 호스트의 데이터 디렉터리가 복사 또는 복원되어 로그를 따라잡을 때까지 쿼럼에 포함되지 않습니다. 다른 투표 호스트를 시작하십시오. 그 데이터가 유실되었다면 로그가 가장 최신인 호스트에서 `quorate recover`를 실행하고 나머지 호스트를 다시 가입시키십시오.",
+    "이 호스트의 데이터 디렉터리가 복사 또는 복원되어 로그를 따라잡을 때까지 쿼럼에 포함되지 않습니다. 다른 투표 호스트를 시작하십시오. 그 데이터가 유실되었다면 로그가 가장 최신인 호스트에서 `quorate site recover`를 실행하고 나머지 호스트를 다시 가입시키십시오.",
   "heartbeat-too-short": ({ round_trip_ms, heartbeat_ms }) =>
     `호스트 사이의 왕복 시간이 ${round_trip_ms} ms에 이릅니다. 모든 호스트의 hostd.toml에서 timers.heartbeat_ms를 ${heartbeat_ms} 이상으로 설정하십시오.`,
   "site-certificate-expires": ({ name, at }) => `${name}의 포털 인증서가 ${at}에 만료됩니다. 사이트 설정에서 교체하십시오.`,
@@ -115,7 +115,7 @@ export const messagesInKorean: MessageCatalog = {
   "network-path": ({ host, network, why }) => `${host} 호스트에서 ${network} 네트워크의 프로브가 실패합니다${detail(why)}`,
   "network-required": ({ host, why }) => `${host} 호스트에 필수 네트워크가 없어 작동 불가 상태이며 게스트를 받지 않습니다: ${why}`,
   "mac-pool-full": ({ cluster }) =>
-    `${cluster} 클러스터의 MAC 풀에 할당할 수 있는 주소가 없습니다. 범위를 추가하십시오: \`quorate mac-pool set\``,
+    `${cluster} 클러스터의 MAC 풀에 할당할 수 있는 주소가 없습니다. 범위를 추가하십시오: \`quorate network mac-pool set\``,
   "overlay-unreachable": ({ host, peers, port }) =>
     `${host} 호스트가 다음 호스트에서 오버레이 응답을 받지 못합니다: ${peers}. 호스트 사이의 UDP ${port} 포트를 양방향으로 열거나, 경로가 최대 크기의 프레임을 전달하는지 확인하십시오.`,
   "capability-missing": ({ host, key }) => `${host} 호스트에 ${key} 기능이 없습니다. ${fallbackInKorean[key] ?? ""}`,
@@ -169,7 +169,7 @@ export const messagesInKorean: MessageCatalog = {
   "storage-queueing": ({ storage, map }) =>
     `이 호스트에서 ${storage} 스토리지 도메인의 멀티패스 맵 ${map}이(가) I/O를 무기한 대기시키므로 장애 조치 후 디스크가 손상될 수 있습니다. /etc/multipath/conf.d에 \`no_path_retry 4\`를 설정하십시오`,
   "vm-waits-for-spm": ({ vm }) =>
-    `${vm} 가상 머신은 SPM이 이전 호스트의 리스를 취소한 뒤에 시작됩니다. SPM을 복구하거나 펜싱하십시오: \`quorate spm\``,
+    `${vm} 가상 머신은 SPM이 이전 호스트의 리스를 취소한 뒤에 시작됩니다. SPM을 복구하거나 펜싱하십시오: \`quorate storage spm\``,
   "jobs-wait-for-host": ({ host }) =>
     `스토리지 작업이 응답하지 않는 ${host} 호스트를 기다립니다. 호스트를 복구하거나, 전원이 꺼져 있으면 펜싱하십시오: \`quorate host fence ${host} --confirm-off\``,
   "image-refresh-fails": ({ image, why }) =>
@@ -185,15 +185,15 @@ export const messagesInKorean: MessageCatalog = {
     "사이트가 백업에서 복원되어 일정, 풀, 웹훅, 백업이 보류 중입니다. 스토리지가 복구되면 실행하십시오: `quorate site resume`",
   "site-backup-failed": ({ repository, why }) => `사이트를 ${repository} 저장소에 백업할 수 없습니다(${why}): \`quorate site backup\``,
   "claims-failed": ({ repository, why }) =>
-    `${repository} 저장소의 장애 조치 클레임을 교환할 수 없어 장애 조치를 감지하지 못합니다(${why}): \`quorate standby status\``,
+    `${repository} 저장소의 장애 조치 클레임을 교환할 수 없어 장애 조치를 감지하지 못합니다(${why}): \`quorate standby list\``,
   "standbys-overdue": ({ count, vms }) =>
-    `대기 가상 머신 ${count}개가 복구 시점 목표를 지키지 못했습니다(${vms}): \`quorate standby status\``,
+    `대기 가상 머신 ${count}개가 복구 시점 목표를 지키지 못했습니다(${vms}): \`quorate standby list\``,
   "repository-key-unconfirmed": ({ repository }) =>
     `${repository} 저장소의 복구 키가 확인되지 않았습니다. 키가 없으면 사이트가 손실된 뒤 백업을 복원할 수 없습니다. 백업 페이지에서 복구 시트를 보관한 뒤 키를 확인하십시오.`,
   "backups-damaged": ({ repository, count }) =>
     `${repository} 저장소에 손상된 백업이 ${count}개 있으며, 이를 삭제할 때까지 어떤 백업도 만료되지 않습니다: \`quorate backup list --repository ${repository}\``,
   "repository-maintenance-failed": ({ repository, why }) =>
-    `${repository} 저장소의 유지 보수에 실패했습니다${detail(why)}. 원인을 해결한 뒤: \`quorate repository verify ${repository}\``,
+    `${repository} 저장소의 유지 보수에 실패했습니다${detail(why)}. 원인을 해결한 뒤: \`quorate backup repository verify ${repository}\``,
   "repository-check-failed": ({ repository, why }) =>
     `${repository} 저장소에서 이 사이트의 백업을 점검하거나 만료시키지 못했습니다${detail(why)}. 원인을 해결하면 자동으로 다시 시도합니다.`,
   "object-backups-failed": ({ count, objects }) =>

@@ -13,7 +13,6 @@ const isEmpty = (value: unknown) => typeof value === "object" && value !== null 
 export const withoutDefaults = <T extends object>(fields: T) =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => isSet(value))) as { [F in keyof T]?: NonNullable<T[F]> };
 
-/** A host of release 0.3 sends no options. */
 export function joinOptions(config: ApiConfig, options: Schema<"HostNetworkOptions"> = { interfaces: {} }): HostConfig {
   const byName = new Map(Object.entries(options.interfaces));
   const entries = Object.entries(config.interfaces).map(([name, definition]): [string, HostInterface] => {
@@ -40,9 +39,8 @@ export function splitOptions({ interfaces }: HostConfig) {
   };
 }
 
-/** The fields of a request that replaces `base` with `config`. Without any options, a hostd of release 0.3 accepts them too. */
+/** The fields of a request that replaces `base` with `config`. */
 export function changeFields(base: HostConfig, config: HostConfig) {
   const [before, after] = [splitOptions(base), splitOptions(config)];
-  const hasOptions = !isEmpty(before.options.interfaces) || !isEmpty(after.options.interfaces);
-  return { config: after.config, expected: before.config, ...(hasOptions && { options: after.options, expected_options: before.options }) };
+  return { config: after.config, expected: before.config, options: after.options, expected_options: before.options };
 }

@@ -53,7 +53,7 @@ function MacPoolDialog({ pool, close }: { pool: MacPoolView; close: () => void }
       title={title}
       does={catalog.actions.save}
       isReady={isChanged && !error}
-      command={`quorate mac-pool ${verb} --cluster ${shellQuote(pool.cluster_name)}`}
+      command={`quorate network mac-pool ${verb} --cluster ${shellQuote(pool.cluster_name)}`}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(title))}
       close={close}
     >

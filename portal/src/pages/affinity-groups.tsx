@@ -24,7 +24,7 @@ export function AffinityGroupsPage() {
   const violatedFirst = groups?.toSorted((a, b) => Number(b.broken.length > 0) - Number(a.broken.length > 0) || byName(a.name, b.name));
   const commands = [
     [texts.create, "quorate affinity create NAME --vms apart --vm VM1 --vm VM2"],
-    [texts.violated, "quorate affinity status"],
+    [texts.violated, "quorate affinity violations"],
   ] as const;
   const actions = (
     <>

@@ -54,13 +54,13 @@ function Layout({ children }: { children: (repositories: Repository[]) => ReactN
     ["/backups/tasks", catalog.tasks.title],
   ] as const;
   const commands = [
-    [texts.addRepository, "quorate repository create NAME --directory PATH"],
+    [texts.addRepository, "quorate backup repository create NAME --directory PATH"],
     [texts.createSchedule, "quorate backup schedule set nightly --all --daily 02:00 --keep 14d,8w,12m"],
     [texts.coverage, "quorate backup status"],
     [texts.backUpNow, "quorate backup create VM"],
     [catalog.storage.restore, "quorate backup restore VM --as NAME"],
     [catalog.drills.run, "quorate backup drill VM"],
-    [texts.verify, "quorate repository verify NAME"],
+    [texts.verify, "quorate backup repository verify NAME"],
   ] as const;
   return (
     <Page title={texts.title} actions={<Commands of={commands} />}>

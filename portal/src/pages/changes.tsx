@@ -1,4 +1,4 @@
-// The Changes page: how hosts, VMs, clusters and affinity groups differ between two points in time, as `quorate diff`.
+// The Changes page: how hosts, VMs, clusters and affinity groups differ between two points in time, as `quorate site diff`.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { type SubmitEvent, useEffect, useState } from "react";
@@ -35,7 +35,7 @@ export function ChangesPage() {
     return () => stop.abort();
   }, [from, to, key]);
   const { view, error } = result?.key === key ? result : {};
-  const command = ["quorate diff", shellQuote(from ?? "1h"), ...(to === null ? [] : [shellQuote(to)])].join(" ");
+  const command = ["quorate site diff", shellQuote(from ?? "1h"), ...(to === null ? [] : [shellQuote(to)])].join(" ");
   const actions = (
     <>
       <Link href="/events">{catalog.events}</Link>

@@ -21,7 +21,7 @@ export function ClustersPage() {
     [texts.create, "quorate cluster create NAME"],
     [texts.moveHost, "quorate host set HOST --cluster NAME"],
     [texts.scheduling, "quorate cluster set NAME --balance true"],
-    [texts.migration, "quorate cluster set NAME --migrate-bandwidth 200"],
+    [texts.migration, "quorate cluster set NAME --migrate-bandwidth 200MiB/s"],
     [texts.listQuotas, "quorate quota list"],
   ] as const;
   const actions = (

@@ -13,7 +13,7 @@ import { Page } from "../components/page.tsx";
 import { UnsavedInput, useEditTracking } from "../components/unsaved-input.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { NEWEST_VERSION, supportedVersion } from "../machine-type.ts";
+import { NEWEST_VERSION } from "../machine-type.ts";
 import { type NetworkView, useNetworkChoices } from "../networks/networks.ts";
 import { networkOf, withDefaultSource } from "../networks/nic-draft.ts";
 import { NicForm } from "../networks/nic-form.tsx";
@@ -76,15 +76,12 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   };
   const nic = withDefaultSource(draft.nic, networks, false);
   const isOnOverlay = networks.some(({ name, kind }) => kind === "overlay" && name === networkOf(nic.source));
-  const [version, setVersion] = useState(NEWEST_VERSION);
-  const machine = `q-${draft.firmware}-${version}`;
+  const machine = `q-${draft.firmware}-${NEWEST_VERSION}`;
   const missing = missingField(draft);
   const [plan, syntaxError] = parsed(() => planOf(draft, { nic, isOnOverlay, machine }));
   const checked = missing === null && !creation.isBusy ? plan : null;
   const vmCheck = useDryRun(checked?.request(PLANNED_DISK) ?? null);
   const diskCheck = useDryRun(checked && diskDryRun(checked));
-  const supported = Math.min(supportedVersion(vmCheck.error), supportedVersion(creation.error));
-  if (supported < version) setVersion(supported);
   const form = useForm(draft, change, creation.error ?? syntaxError ?? vmCheck.error ?? diskCheck.error, fieldsOf(draft));
   const element = useRef<HTMLFormElement>(null);
   // The button is far below most fields.

@@ -234,8 +234,8 @@ function commandsOf(name: string, catalog: Catalog) {
   const host = shellQuote(name);
   return [
     [catalog.does.simulate, `quorate simulate host-failure ${host}`],
-    [catalog.does.maintenance, `quorate host maintenance ${host} --wait`],
-    [catalog.does.activate, `quorate host activate ${host} --wait`],
+    [catalog.does.maintenance, `quorate host maintenance ${host}`],
+    [catalog.does.activate, `quorate host activate ${host}`],
     [catalog.does.log, `quorate host log ${host}`],
     [catalog.does.domain, `quorate host set ${host} --failure-domain rack1`],
   ] as const;

@@ -18,12 +18,12 @@ export function SiteSettingsPage() {
   const texts = catalog.site;
   const commands = [
     [texts.setVoters, "quorate site set --voters 5"],
-    [texts.disarm, "quorate fencing disarm"],
+    [texts.disarm, "quorate site fencing disarm"],
     [texts.failover.set, "quorate site set --failover-profile fast"],
-    [texts.startUpgrade, "quorate site upgrade --wait"],
+    [texts.startUpgrade, "quorate site upgrade"],
     [texts.webhooks.create, "quorate webhook set NAME URL"],
     [texts.history.check, "quorate site history"],
-    [texts.compare, "quorate state digest"],
+    [texts.compare, "quorate site state digest"],
     [texts.downloadBundle, "quorate support collect"],
   ] as const;
   return (

@@ -216,12 +216,12 @@ function Lead({ row, view }: { row: VmRow; view: VmDetails | null }) {
 function commandsOf(name: string, catalog: Catalog) {
   const vm = shellQuote(name);
   return [
-    [catalog.does.start, `quorate vm start ${vm} --wait`],
-    [catalog.does.stop, `quorate vm stop ${vm} --wait`],
-    [catalog.actions.vm.reboot, `quorate vm reboot ${vm} --wait`],
+    [catalog.does.start, `quorate vm start ${vm}`],
+    [catalog.does.stop, `quorate vm stop ${vm}`],
+    [catalog.actions.vm.reboot, `quorate vm reboot ${vm}`],
     [catalog.does.console, `quorate vm console ${vm}`],
     [catalog.does.screen, `quorate vm vnc ${vm}`],
-    [catalog.does.move, `quorate vm migrate ${vm} --wait`],
+    [catalog.does.move, `quorate vm migrate ${vm}`],
     [catalog.does.change, `quorate vm set ${vm} --memory 2GiB`],
     [catalog.metadata.title, `quorate vm set ${vm} --description TEXT --add-tag prod --delete-protection true`],
     [catalog.does.delete, `quorate vm delete ${vm}`],

@@ -95,8 +95,7 @@ function editedDevice(device: DiskDevice, draft: DeviceDraft): object {
     on_error: draft.onError,
     rate_limit: iops === null && mib === null ? null : limit,
     serial: draft.serial === "" ? null : draft.serial,
-    // Omitted if false, because a host of an earlier release rejects the field.
-    passthrough: draft.isPassthrough || undefined,
+    passthrough: draft.isPassthrough,
   };
 }
 
