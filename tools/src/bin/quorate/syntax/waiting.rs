@@ -45,7 +45,7 @@ const COMMANDS: &[(&str, Kind, Option<&str>)] = &[
     ("host activate", Kind::Operation, Some("2m")),
     // Longer than any migration and shutdown timeouts that `hostd.toml` allows.
     ("host drain", Kind::WaitOnly, Some("30m")),
-    ("host maintenance", Kind::Operation, Some("2m")),
+    ("host maintenance", Kind::Operation, Some("30m")),
     ("host power", Kind::Operation, Some("2m")),
     ("image-source create", Kind::Operation, None),
     ("image-source refresh", Kind::Operation, None),
@@ -73,11 +73,11 @@ const COMMANDS: &[(&str, Kind, Option<&str>)] = &[
     ("vm delete", Kind::Deletion, None),
     ("vm hotplug", Kind::Operation, Some("2m")),
     ("vm hotunplug", Kind::Operation, Some("2m")),
-    ("vm migrate", Kind::Operation, Some("2m")),
+    ("vm migrate", Kind::Operation, Some("30m")),
     ("vm reboot", Kind::Shutdown, None),
     ("vm start", Kind::Operation, Some("2m")),
     ("vm stop", Kind::Shutdown, None),
-    ("vm suspend", Kind::Operation, Some("2m")),
+    ("vm suspend", Kind::Operation, Some("30m")),
 ];
 
 const NO_WAIT: &str = "no_wait";
