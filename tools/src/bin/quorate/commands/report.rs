@@ -105,6 +105,10 @@ async fn from_own_site(socket: &Path, args: &ReportArgs, format: ReportFormat) -
 async fn from_api(client: &Client, args: &ReportArgs, format: ReportFormat) -> Result<String, Failure> {
     let query = ReportQuery { from: Some(args.from), to: args.to, count: Some(args.count) };
     let report: ReportView = client.get(&["v1", "reports", &args.about], &query).await?;
+    let report = match format {
+        ReportFormat::Table => report.with_sparkline_column(),
+        _ => report.without_sparkline_column(),
+    };
     if let Some(lag) = &report.lag {
         output::warn(&format!("warning: {}", lag.message));
     }
