@@ -22,7 +22,7 @@ does 0 "the restored disk equals the upload" cmp "$images/writer.raw" "$tokens/r
 does 0 "backup schedule set" q backup schedule set client --tag unused --daily 04:00 --keep 2,7d --repository client
 does 0 "backup schedule delete" q backup schedule delete client
 does 0 "standby enable" q standby enable client-backup --repository client
-does 0 "standby status" q standby status -o json
+does 0 "standby list" q standby list -o json
 says "the VM is a primary" '[s["state"] for s in a["items"] if s["name"] == "client-backup"] == ["primary"]'
 does 0 "simulate site-failure" q simulate site-failure
 does 0 "standby disable" q standby disable client-backup

@@ -21,11 +21,11 @@ api 200 "PATCH of annotations" /v1/vms/client-typed/annotations -X PATCH -d '{"v
 api 200 "GET of annotations" /v1/annotations
 says "the annotation is stored" '{"client/key": "text"} in [o["values"] for o in a["items"]]'
 
-does 0 "custom-role create" q custom-role create client --permission vm.power
+does 0 "role custom create" q role custom create client --permission vm.power
 does 0 "role grant of a custom role" q role grant client --user erin --cluster client
-does 1 "custom-role delete of a granted role" q custom-role delete client
+does 1 "role custom delete of a granted role" q role custom delete client
 does 0 "role revoke of a custom role" q role revoke client --user erin --cluster client
-does 0 "custom-role delete" q custom-role delete client
+does 0 "role custom delete" q role custom delete client
 
 does 1 "cluster delete with a VM" q cluster delete client
 does 1 "vm delete of a protected VM" q vm delete client-typed

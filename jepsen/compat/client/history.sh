@@ -10,7 +10,7 @@ does 0 "vm change before --at" q vm change client-2 --vcpus 2 -o json
 seq=$(field '["seq"]')
 does 0 "--at" q --at $((seq - 1)) vm show client-2 -o json
 says "--at shows the earlier definition" 'a["item"]["spec"]["vcpus"] == 1'
-does 0 "diff" q diff $((seq - 1)) "$seq" -o json
+does 0 "site diff" q site diff $((seq - 1)) "$seq" -o json
 says "diff names the changed field" '"vcpus" in str(a)'
 does 0 "--at a state of the earlier release" q --at 30 host list -o json
 says "the hosts of that time are listed" '"h1" in [h["name"] for h in a["items"]]'

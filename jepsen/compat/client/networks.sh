@@ -28,7 +28,7 @@ does 0 "network profile set" q network profile set office client --filter vlan -
 does 0 "network profile delete" q network profile delete office client
 does 1 "network delete with a NIC" q network delete client
 does 1 "security-group delete with a NIC" q security-group delete client
-does 0 "vm hotunplug" q vm hotunplug client-net net0
+does 0 "vm hotunplug" q vm hotunplug client-net net0 --no-wait
 does 0 "security-group revoke" q security-group revoke client in tcp 22 from 203.0.113.0/24
 does 0 "security-group delete" q security-group delete client
 does 0 "network delete" q network delete client

@@ -4,11 +4,11 @@
 : "${tokens:?}"
 
 does 0 "fencing arm" q fencing arm
-does 0 "fencing add" q fencing add h3 client --agent fence_compat --option plug=h3 --order 3 \
+does 0 "fence-device create" q fence-device create h3 client --agent fence_compat --option plug=h3 --order 3 \
     --password-file - <<<"a wrong password"
-does 1 "fencing test with a device that fails" q fencing test h3
-does 0 "fencing remove" q fencing remove h3 client
-does 0 "fencing test" q fencing test h3
+does 1 "fence-device test with a device that fails" q fence-device test h3
+does 0 "fence-device delete" q fence-device delete h3 client
+does 0 "fence-device test" q fence-device test h3
 does 0 "host power on" q host power h3 on --wait --timeout 50s
 does 0 "host show" q host show h3 -o json
 says "a fence device shows only the names of its secrets" 'a["item"]["fence_devices"][0]["secrets"] == ["password"]'
@@ -20,11 +20,11 @@ does 0 "affinity change" q affinity change client --priority 70 --add-host h3
 does 0 "affinity list" q affinity list -o json
 says "the group is changed" \
     '[(g["priority"], g["hosts"]) for g in a["items"] if g["name"] == "client"] == [(70, ["h2", "h3"])]'
-does 0 "affinity status" q affinity status
-does 0 "rehearse start" q rehearse start client-2 -o json
+does 0 "affinity violations" q affinity violations
+does 0 "simulate start" q simulate start client-2 -o json
 says "the rehearsal has the VM" '[v["name"] for v in a["vms"]] == ["client-2"]'
-does 0 "rehearse host-loss" q rehearse host-loss h3
-does 0 "rehearse maintenance" q rehearse maintenance h3
+does 0 "simulate host-failure" q simulate host-failure h3
+does 0 "simulate maintenance" q simulate maintenance h3
 does 0 "affinity remove" q affinity remove client
 
 api 200 "PUT of a webhook" /v1/webhooks/client -X PUT \

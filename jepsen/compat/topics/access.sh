@@ -56,7 +56,7 @@ token_has_her_roles() {
 
 make_access() { # TOKEN_DIRECTORY
     q user set alice --password-file "$mocks/alice.secret" --full-name 'Alice Müller' --group ops,web
-    q user set carol --password-file "$mocks/alice.secret" --disable
+    q user set carol --password-file "$mocks/alice.secret" --enabled false
     q user set erin --group builders
     q user set former
     q role grant viewer --user former

@@ -48,14 +48,14 @@ serves_site_certificate() { # HOST_NUMBER
 }
 
 make_accounts() { # TOKEN_DIRECTORY
-    q custom-role create helpdesk --permission vm.console --description 'first level'
-    q custom-role set helpdesk --permission vm.console,vm.snapshot
-    q custom-role create everything \
-        --permission "$(q custom-role permissions -o json | json '",".join(p["name"] for p in a["items"])')"
-    q custom-role create former --permission vm.power
+    q role custom create helpdesk --permission vm.console --description 'first level'
+    q role custom set helpdesk --permission vm.console,vm.snapshot
+    q role custom create everything \
+        --permission "$(q role custom permissions -o json | json '",".join(p["name"] for p in a["items"])')"
+    q role custom create former --permission vm.power
     q role grant former --group support
     q role revoke former --group support
-    q custom-role delete former
+    q role custom delete former
 
     q user create grace --password-file "$mocks/alice.secret" --group support
     q role grant helpdesk --group support --cluster team

@@ -10,7 +10,7 @@ repositories=$site/repositories
 create_writer_vm() { q vm create "$1" --firmware bios --memory 32MiB --image "$images/writer.raw" "${@:2}"; }
 newest_backup() { q backup list "$1" --repository vault -o json | json 'a["items"][-1]["id"]'; }
 no_backup_tasks() { prints "[]" 'a["items"]' q backup tasks; }
-standby_is() { prints "['$2']" "[s['state'] for s in a['items'] if s['name'] == '$1']" q standby status; }
+standby_is() { prints "['$2']" "[s['state'] for s in a['items'] if s['name'] == '$1']" q standby list; }
 
 create_repository() { # NAME
     q repository create "$1" --directory "$repositories/$1" >"$mocks/$1.sheet"

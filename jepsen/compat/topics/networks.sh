@@ -40,7 +40,7 @@ make_networks() {
     q network create lan20 --vlan 20 --uplink bond0 --uplink h2=bond1 --mtu 9000
     q network profile set office router --filter vlan --trunk 10,20-29
     q network profile set office open --filter none
-    q mac-pool set 56:6f:00:00:00:00-56:6f:00:00:00:ff --cluster team
+    q network mac-pool set 56:6f:00:00:00:00-56:6f:00:00:00:ff --cluster team
 
     q security-group create web
     q security-group allow web in tcp 80,443 from 203.0.113.0/24

@@ -6,12 +6,12 @@
 make_policies() {
     local host
     for host in h2 h3; do
-        q fencing add $host bmc --agent fence_compat --option plug=$host --option username=admin \
+        q fence-device create $host bmc --agent fence_compat --option plug=$host --option username=admin \
             --password-file "$mocks/fence-$host.secret"
     done
-    q fencing add h2 pdu --agent fence_compat --option plug=h2 --order 2 --password-file "$mocks/fence-h2.secret"
-    q fencing add h1 former --agent fence_compat --option plug=h1
-    q fencing remove h1 former
+    q fence-device create h2 pdu --agent fence_compat --option plug=h2 --order 2 --password-file "$mocks/fence-h2.secret"
+    q fence-device create h1 former --agent fence_compat --option plug=h1
+    q fence-device delete h1 former
 
     q host set h1 --label ssd --label gpu
     q cluster set Default --policy vm-evenly-distributed --memory-overcommit 150 --cpu-overcommit 4000 --ha-reservation true
@@ -37,7 +37,7 @@ make_policies() {
 
 fence_devices_report_on() { # HOST DEVICE_COUNT
     local report
-    report=$(q fencing test "$1" -o json)
+    report=$(q fence-device test "$1" -o json)
     echo "$report"
     [ "$(grep -ci '"on"' <<<"$report")" = "$2" ]
 }
@@ -98,6 +98,6 @@ make_transient_guests() {
     start busy --host h1
     q vm memory busy 64MiB
     # This guest never releases a device, so the unplug stays pending.
-    q vm unplug busy root
+    q vm hotunplug busy root --no-wait
     q vm pause busy
 }
