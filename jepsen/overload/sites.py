@@ -99,7 +99,8 @@ class Site(ABC):
 
     def start_guest(self, host: str) -> None:
         # A starved host can miss the leader's probe before a start.
-        wait_until("the start is accepted", lambda: self.root_cli(host, "vm", "start", VM, "--host", host) is not None)
+        start = ("vm", "start", VM, "--host", host, "--no-wait")
+        wait_until("the start is accepted", lambda: self.root_cli(host, *start) is not None)
         wait_until("the guest runs", lambda: self.guest_host(host) == host)
 
     def guest_host(self, via: str) -> str | None:
@@ -240,7 +241,7 @@ class LabSite(Site):
     def join(self, host: str) -> None:
         token = self.root_cli(HOSTS[0], "token", "create", "--ttl", "3h")
         try:
-            self.root_cli(host, "join", token)
+            self.root_cli(host, "join", token, "--no-wait")
         except SiteError as error:
             # On a slow machine the CLI times out while the join continues.
             if "the request timed out" not in str(error):

@@ -77,7 +77,7 @@ class FaultInjector:
             if self.client.get("status", f"root@{host}").get("member"):
                 return None
             token = self.client.run("root", ["token", "create"], "table").output.strip()
-            return self.client.run(f"root@{host}", ["join", token]).error or "the host has not joined"
+            return self.client.run(f"root@{host}", ["join", token, "--no-wait"]).error or "the host has not joined"
 
         wait_until_clear("hosts/join", attempt)
         self.wait_for_agreement()

@@ -14,7 +14,7 @@ def replace_host(session: Session, host: str) -> bool:
     if is_removed := not session.view.find("hosts", host):
         session.faults.reinstall(host)
     else:
-        session.require(f"host activate {host}")
+        session.require(f"host activate {host} --no-wait")
     session.faults.wait_for_voters()
     session.view = session.settle()
     return is_removed

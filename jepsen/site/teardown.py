@@ -20,7 +20,10 @@ def deletions(view: View) -> Iterator[list[str]]:
             yield ["vm", "set", vm["id"], "--delete-protection", "false"]
         if vm["run_strategy"] != "Manual":
             yield ["vm", "set", vm["id"], "--run-strategy", "manual"]
-        yield ["vm", "delete", vm["id"]] if vm["status"] == "Down" else ["vm", "stop", vm["id"], "--power-off"]
+        if vm["status"] == "Down":
+            yield ["vm", "delete", vm["id"]]
+        else:
+            yield ["vm", "stop", vm["id"], "--power-off", "--no-wait"]
     if view["vms"]:
         return
     yield from (["template", "delete", it["id"]] for it in view["templates"])

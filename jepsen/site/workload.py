@@ -125,7 +125,7 @@ class Workload:
 
     def stopped(self) -> Steps:
         if self.vm_state.get("status") != "Down":
-            yield f"{self.user} vm stop {self.vm} --power-off"
+            yield f"{self.user} vm stop {self.vm} --power-off --no-wait"
 
     def running(self) -> Steps:
         # Firmware without a boot device would keep a CPU busy.
@@ -135,7 +135,7 @@ class Workload:
             idle = [it["name"] for it in self.session.view["hosts"] if it["name"] != "h1" and not it["usage"]["vms"]]
             yield f"root host set {self.pick(idle)} --cluster {self.vm_state['cluster_name']}"
         if self.vm_state.get("status") != "Up":
-            yield f"{self.user} vm start {self.vm}"
+            yield f"{self.user} vm start {self.vm} --no-wait"
         if self.vm_state.get("status") != "Up":
             raise NoCandidate
 
@@ -185,8 +185,8 @@ class Workload:
     @weight(7)
     def change_run_state(self) -> Steps:
         yield from self.running()
-        verbs = ("vm suspend", "vm suspend", "vm stop", "vm pause", "vm reset")
-        yield f"{self.actor()} {self.pick(verbs)} {self.vm}"
+        actions = ("suspend {} --no-wait", "suspend {} --no-wait", "stop {} --no-wait", "pause {}", "reset {}")
+        yield f"{self.actor()} vm {self.pick(actions).format(self.vm)}"
         # Other operations first bring the VM into the state that they need.
         if self.chance(0.5):
             yield f"root {self.pick(('vm delete', 'vm delete', 'backup create', 'round-trip backup'))} {self.vm}"
@@ -194,7 +194,8 @@ class Workload:
     @weight(4)
     def migrate(self) -> Steps:
         yield from self.running()
-        yield f"{self.actor()} {self.pick(('vm', 'round-trip'))} migrate {self.vm}"
+        steps = (f"vm migrate {self.vm} --no-wait", f"round-trip migrate {self.vm}")
+        yield f"{self.actor()} {self.pick(steps)}"
 
     @weight(3)
     def change_vm(self) -> Steps:
@@ -357,7 +358,7 @@ class Workload:
         domain, view = self.pick(("data", f"{owner(self.vm)}-store")), self.session.view
         for vm in view["vms"]:
             if vm["status"] != "Down" and any(it["storage"] == domain for it in view.disks_of(vm).values()):
-                yield f"root vm stop {vm['name']} --power-off"
+                yield f"root vm stop {vm['name']} --power-off --no-wait"
         yield f"root round-trip detach {domain}"
 
     @weight(4)
@@ -385,7 +386,7 @@ class Workload:
 
 
 FOREIGN_COMMANDS = (
-    ("vms", "vm stop {} --power-off"),
+    ("vms", "vm stop {} --power-off --no-wait"),
     ("vms", "vm delete {}"),
     ("vms", "vm clone {} {new}"),
     ("vms", "snapshot create {} {new}"),

@@ -557,7 +557,7 @@ test("inventory: pending changes offer a reboot", { skip }, async () => {
   await page.getByText(/^Rebooting on n1/).waitFor();
   await openTab(page, "Events");
   await page.getByText("Reboot of VM deaf requested").waitFor();
-  site.first.quorate("vm", "stop", "deaf");
+  site.first.quorate("vm", "stop", "deaf", "--no-wait");
   await page.reload();
   await page.getByText(/^Powering down on n1/).waitFor();
   await page.goto(`${site.first.url}/vms/deaf`);

@@ -99,7 +99,7 @@ test("the voters are set, and fencing is disarmed and armed", async () => {
     await admin.click("Refresh");
     await admin.dialog.locator("code").first().waitFor();
     assert.match(await admin.dialog.innerText(), /All hosts have the same state/);
-    const { hosts } = admin.json<{ hosts: { digest: { digest: string } }[] }>("state digest");
+    const { hosts } = admin.json<{ hosts: { digest: { digest: string } }[] }>("site state digest");
     assert.ok((await admin.dialog.innerText()).includes(hosts[1]?.digest.digest.slice(0, 16) ?? "?"));
   });
   await admin.inspect("digests");

@@ -234,7 +234,7 @@ test("an open console closes within 5 s after its token is revoked", { skip }, a
   await page.getByText("Connected", { exact: true }).waitFor();
   const tokens = JSON.parse(site.first.quorate("token", "list", "-o", "json")) as { items: { id: number; session?: unknown }[] };
   const newest = Math.max(...tokens.items.map(({ id }) => id));
-  site.first.quorate("token", "revoke", String(newest));
+  site.first.quorate("token", "delete", String(newest));
   await page.getByText(/You are not signed in/).waitFor({ timeout: 5_000 });
   await context.close();
 });

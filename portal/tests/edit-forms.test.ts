@@ -6,7 +6,7 @@ import { after, before, test } from "node:test";
 import type { VmDetails } from "../src/vms/details.ts";
 import { Admin } from "./admin.ts";
 import { rowOf } from "./table.ts";
-import { bootFromFile, nameField } from "./vm-form.ts";
+import { nameField } from "./vm-form.ts";
 
 type Row = Record<string, unknown>;
 
@@ -42,8 +42,8 @@ test("editing a disk keeps the disks that were attached and detached meanwhile",
   await admin.open("/vms/db/hardware");
   await admin.choose("root", "Edit");
   await admin.fill({ "IOPS limit": "500" });
-  admin.cli(`vm hotplug db ${disk("db", "data")}`);
-  admin.cli("vm hotunplug db old");
+  admin.cli(`vm hotplug db ${disk("db", "data")} --no-wait`);
+  admin.cli("vm hotunplug db old --no-wait");
   await admin.submit();
   assert.deepEqual(
     specOf("db").disks.map(({ id, rate_limit }) => [id, rate_limit?.iops]),
@@ -84,13 +84,13 @@ test("the VM editor keeps concurrent changes to the settings that the API replac
 });
 
 test("editing a custom role does not restore a permission that was removed meanwhile", async () => {
-  admin.cli("custom-role create helpdesk --permission vm.console --permission vm.migrate");
+  admin.cli("role custom create helpdesk --permission vm.console --permission vm.migrate");
   await admin.open("/people");
   await admin.choose("helpdesk", "Edit");
   await admin.fill({ "Manage snapshots": true });
-  admin.cli("custom-role set helpdesk --permission vm.console --description Support");
+  admin.cli("role custom set helpdesk --permission vm.console --description Support");
   await admin.submit();
-  const role = named("custom-role list", "helpdesk");
+  const role = named("role custom list", "helpdesk");
   assert.deepEqual([role?.description, (role?.permissions as string[]).sort()], ["Support", ["vm.console", "vm.snapshot"]]);
 });
 
@@ -118,7 +118,7 @@ test("editing an instance type keeps a size that was changed meanwhile", async (
 });
 
 test("a mistyped cluster limit is an error, and is neither rounded nor removed", async () => {
-  admin.cli("cluster set Default --migrate-bandwidth 200");
+  admin.cli("cluster set Default --migrate-bandwidth 200MiB/s");
   await admin.open("/clusters");
   for (const [action, label, text] of [
     ["Migration policy", "Bandwidth limit", "1e"],
@@ -245,26 +245,6 @@ test("editing a VM dismisses the error of its start", async () => {
   assert.equal(await failure.count(), 1);
   await admin.submit();
   await failure.waitFor({ state: "detached" });
-});
-
-test("a VM's form falls back to version 1 of the machine type if the site rejects the newer ones", async () => {
-  const { page } = admin;
-  await page.route("**/v1/vms", (route) => {
-    if (!route.request().postData()?.includes("q-uefi-3")) return route.fallback();
-    const problem = { type: "urn:quorate:problem:feature-level", detail: "too old", params: { needed: "13", level: "11" } };
-    return route.fulfill({ status: 409, json: problem });
-  });
-  await admin.open("/new-vm");
-  await nameField(page).fill("compatible");
-  await page.getByLabel("Start after creation").selectOption("No");
-  await Promise.all([
-    page.waitForRequest((request) => request.postData()?.includes("q-uefi-1") === true),
-    bootFromFile(page, "/srv/compatible"),
-  ]);
-  await admin.click("Create");
-  await page.getByRole("heading", { name: "compatible", level: 1 }).waitFor();
-  await page.unrouteAll();
-  assert.equal(specOf("compatible").machine, "q-uefi-1");
 });
 
 test("a cluster move that an affinity group blocks names the page, and the group's event has its name", async () => {

@@ -125,7 +125,7 @@ flow("host into maintenance", 3, "/hosts", async (page) => {
   await sheet.take(page, "maintenance preview");
   await dialog.getByRole("button", { name: "Maintenance", exact: true }).click();
   await link(page, "VMs 0").waitFor();
-  site.first.quorate("host", "activate", source);
+  site.first.quorate("host", "activate", source, "--no-wait");
 });
 
 flow("hot-plug a disk", 4, "/vms", async (page) => {

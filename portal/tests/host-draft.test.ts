@@ -133,5 +133,6 @@ test("options survive every edit, move with the addresses, and are sent beside t
   });
   assert.throws(() => save(base, "bond0", { bond: { miimon: "100ms" } }), /the form is incomplete/);
   assert.deepEqual(changeFields(base, UNMANAGED).options, { interfaces: {} });
-  assert.deepEqual(changeFields(BONDED, BRIDGED), { config: BRIDGED, expected: BONDED });
+  const none = { interfaces: {} };
+  assert.deepEqual(changeFields(BONDED, BRIDGED), { config: BRIDGED, expected: BONDED, options: none, expected_options: none });
 });

@@ -165,7 +165,7 @@ test("a custom role is created, granted on a data center, revoked and deleted", 
   await admin.choose("helpdesk", "Edit");
   await admin.fill({ "Manage snapshots": false, "Migrate VMs": true });
   await admin.submit();
-  assert.deepEqual(named("custom-role list", "helpdesk")?.permissions, ["vm.migrate", "vm.console"]);
+  assert.deepEqual(named("role custom list", "helpdesk")?.permissions, ["vm.migrate", "vm.console"]);
 
   await admin.click("Add permission");
   await admin.fill({ "Assign to": ["Group"], Name: "support", Scope: ["Data center"], "Data center": "Default", Role: ["helpdesk"] });
@@ -178,7 +178,7 @@ test("a custom role is created, granted on a data center, revoked and deleted", 
   await admin.submit();
   await admin.choose("helpdesk", "Delete");
   await admin.submit();
-  assert.deepEqual([admin.json("role list --all"), admin.json("custom-role list")], [[], []]);
+  assert.deepEqual([admin.json("role list --all"), admin.json("role custom list")], [[], []]);
 });
 
 test("the bulk removal of a project's members names each role", async () => {

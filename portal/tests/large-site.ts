@@ -20,7 +20,7 @@ export async function populate(site: Site, token: string, vms: number, hosts: nu
     while (joined < last) {
       const number = (joined += 1);
       const host = await site.add(`n${number}`);
-      await host.quorateAsync("join", (await site.first.quorateAsync("token", "create")).trim());
+      await host.quorateAsync("join", "--no-wait", (await site.first.quorateAsync("token", "create")).trim());
       if (number > HOSTS_UP) {
         await host.stop();
         rmSync(join(site.dir, host.name), { recursive: true });

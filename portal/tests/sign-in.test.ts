@@ -92,7 +92,7 @@ test("a renamed OIDC user keeps the account, its roles and its disabled state", 
   quorate("role grant operator --user dana@sso");
   assert.equal(await byOidc("1", "dana", { groups: [] }), "dana@sso operator");
   assert.equal(await byOidc("1", "dana2", { groups: [] }), "dana@sso operator");
-  quorate("user set dana@sso --disable");
+  quorate("user set dana@sso --enabled false");
   assert.match(await byOidc("1", "dana3"), /dana@sso.*disabled/);
   assert.match(await byOidc("a newcomer", "dana"), /belongs to another person, who is disabled/);
   assert.deepEqual([groupsOf("dana2@sso"), groupsOf("dana3@sso")], [undefined, undefined]);
@@ -102,7 +102,7 @@ test("a renamed OIDC user keeps the account, its roles and its disabled state", 
 test("disabling a renamed user's current name keeps them out", async () => {
   assert.equal(await byOidc("6", "kim"), "kim@sso admin");
   quorate("user set kim.lee@sso");
-  quorate("user set kim.lee@sso --disable");
+  quorate("user set kim.lee@sso --enabled false");
   assert.match(await byOidc("6", "kim.lee"), /kim.lee@sso.*disabled/);
 });
 
@@ -121,21 +121,21 @@ test("a look-alike name does not get the role that waits for another user", asyn
 
 test("a disabled LDAP user does not return under another uid", async () => {
   assert.equal(await byPassword("alice"), "alice@corp admin");
-  quorate("user set alice@corp --disable");
+  quorate("user set alice@corp --enabled false");
   slapd.modify([change(`uid=alice,${BASE}`, "replace: uid", "uid: alias", "uid: alice")], "alice");
   assert.match(await byPassword("alias", "alice's password"), /alice@corp.*disabled/);
 });
 
 test("disabling a mistyped user fails and creates no user", () => {
   quorate("user set eve@corp");
-  assert.throws(() => quorate("user set eve --disable"), { status: 3, message: /you may mean eve@corp/ });
+  assert.throws(() => quorate("user set eve --enabled false"), { status: 3, message: /you may mean eve@corp/ });
   assert.throws(() => quorate("user set eve --group ops"), { status: 3 });
-  assert.throws(() => quorate("user set evee@corp --disable"), { status: 3 });
+  assert.throws(() => quorate("user set evee@corp --enabled false"), { status: 3 });
   assert.deepEqual([groupsOf("eve@local"), groupsOf("evee@corp")], [undefined, undefined]);
   quorate("role grant viewer --user invited@corp");
-  quorate("user set invited@corp --disable");
+  quorate("user set invited@corp --enabled false");
   quorate("user set eve@local");
-  quorate("user set eve --disable");
+  quorate("user set eve --enabled false");
 });
 
 test("user create creates a user and never changes one", () => {

@@ -67,7 +67,7 @@ test("standbys: a VM of another site is copied, rehearsed and taken over", async
   await admin.inspect("unplanned failover");
   await admin.submit();
   assert.deepEqual(
-    admin.json<Schema<"StandbyView">[]>("standby status").map((it) => [it.name, it.state, it.rpo_minutes]),
+    admin.json<Schema<"StandbyView">[]>("standby list").map((it) => [it.name, it.state, it.rpo_minutes]),
     [
       ["db", "primary", 45],
       ["web", "primary", 30],

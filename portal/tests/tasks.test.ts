@@ -148,12 +148,12 @@ test("a migration shows its progress and can be canceled; its retry and a suspen
   cli(`disk upload ${site.image("os.raw")} --name os`);
   cli("vm create web1 --memory 128MiB --firmware bios --disk id=root,path=disk:os");
   cli("vm start web1 --wait");
-  cli("cluster set Default --migrate-bandwidth 1");
+  cli("cluster set Default --migrate-bandwidth 1MiB/s");
   const hostOfVm = () => (json("vm show web1") as { item: Schema<"VmView"> }).item.host_name;
   const [from, to] = hostOfVm() === "n1" ? ["n1", "n2"] : ["n2", "n1"];
   await page.goto(`${site.first.url}/tasks`);
   await page.getByLabel("Task, VM, disk, host, user").fill("web1");
-  cli(`vm migrate web1 --to ${to}`);
+  cli(`vm migrate web1 --to ${to} --no-wait`);
   await page.locator('[role=meter]:not([aria-valuenow="0"])').waitFor();
   await sheet.take(page, "migration");
   await rowAction(page, "Migrate VM web1", "Cancel task");
@@ -161,7 +161,7 @@ test("a migration shows its progress and can be canceled; its retry and a suspen
   await expectRows([["Migrate VM", `web1 ${from} → ${to}`, "Canceled"]]);
   assert.equal(hostOfVm(), from);
 
-  cli("cluster set Default --migrate-bandwidth 1000");
+  cli("cluster set Default --migrate-bandwidth 1000MiB/s");
   await until("the second migration completes", () => cli("vm migrate web1 --wait"));
   await page.goto(`${site.first.url}/vms/web1`);
   await page.getByText(`${from}: source of the migration`).waitFor();
@@ -175,7 +175,7 @@ test("a migration shows its progress and can be canceled; its retry and a suspen
   ]);
 });
 
-test("the Changes page lists what `quorate diff` does, from an event or a time", async () => {
+test("the Changes page lists what `quorate site diff` does, from an event or a time", async () => {
   const create = (name: string) => json(`vm create ${name} --kernel ${site.image("kernel")} --memory 1GiB`) as { seq: number };
   create("edited");
   const { seq } = create("removed");
@@ -186,7 +186,7 @@ test("the Changes page lists what `quorate diff` does, from an event or a time",
   await button(page, `Details of log entry ${seq}`).click();
   await page.getByRole("link", { name: "Changes since this event" }).click();
   await page.getByLabel("Object, field, value").fill("ed (VM)");
-  const { items } = json(`diff ${seq}`) as Schema<"DiffView">;
+  const { items } = json(`site diff ${seq}`) as Schema<"DiffView">;
   const rows: Record<string, string[]> = {
     edited: ["edited (VM)", "spec.memory_mib", "1024", "2048"],
     removed: ["removed (VM)", "Deleted", "", ""],

@@ -175,7 +175,7 @@ test("a local user changes their password, and is signed out when disabled", asy
   const as = async (which: string) =>
     (await attempt("password", { directory: "local", user: "Erin", password: `erin's ${which} password` })).name;
   assert.deepEqual([await as("first"), await as("second")], [undefined, "erin@local"]);
-  quorate("user set erin --disable");
+  quorate("user set erin --enabled false");
   await page.getByText("Your session has ended.").waitFor();
   await context.close();
 });

@@ -43,7 +43,7 @@ const vm = (name: string) => json(`vm show ${name}`).item as VmDetails;
 const disk = (name: string) => json(`disk show ${name}`).item as Disk;
 const namesOf = (noun: string) => (json(`${noun} list`).items as { name: string }[]).map(({ name }) => name);
 const snapshots = (name: string) =>
-  json(`snapshot list ${name}`).item as { snapshots: { name: string; note: string; memory: boolean }[]; schedule: unknown };
+  JSON.parse(quorate(`snapshot list ${name} -o json`)) as { items: { name: string; note: string; memory: boolean }[]; schedule: unknown };
 const idle = () => until("all jobs have ended", () => assert.doesNotMatch(quorate("job list -o json"), /"(waiting|running)"/));
 
 /** qemu-img reads the volumes itself, and treats the zeros that extend a disk as equal. */
@@ -280,7 +280,7 @@ test("the editor changes the same settings as the CLI, and keeps the others", as
     "vm set bycli --firmware uefi --uefi-variables /srv/vars --tpm true --vcpus 4 --topology 1x2x2 --cpu x86-64-v2 --cpu-weight 200 " +
       "--cpu-cap 150 --clock-offset -03:30 --cdrom none --boot-order CD1,root --hostname new --address lan=192.0.2.5/24 " +
       "--gateway lan=192.0.2.1 --dns 192.0.2.53 --priority 80 --label ssd --eviction restart --probe http://192.0.2.5/healthz " +
-      "--release power --on-panic reset --on-watchdog pause --migrate-bandwidth 50 --migrate-automatically false --smbios serial=S1 " +
+      "--release power --on-panic reset --on-watchdog pause --migrate-bandwidth 50MiB/s --migrate-automatically false --smbios serial=S1 " +
       "--guaranteed-memory 256MiB --cpu-policy isolate-threads --numa-nodes 1",
   );
   await open("/vms/byhand");
@@ -413,7 +413,7 @@ test("a snapshot is previewed, undone and committed, scheduled, and becomes a cl
     await button(page, action).click();
     await submit(action);
     await button(page, action).waitFor({ state: "detached" });
-    const kept = snapshots("web2").snapshots.map(({ name, note }) => [name, note]);
+    const kept = snapshots("web2").items.map(({ name, note }) => [name, note]);
     assert.deepEqual([vm("web2").spec.vcpus, kept], [vcpus, [["fresh", "before the upgrade"]]]);
   }
   await choose("fresh", "Create template");
@@ -524,7 +524,7 @@ test("a NIC shows its generated MAC address", async () => {
 
 test("a running VM has named pending changes, a balloon, memory snapshots, guest actions and usage", { skip: noKvm() }, async () => {
   quorate("vm start web1 --wait");
-  quorate("vm set web1 --vcpus 1 --on-panic pause --migrate-bandwidth 50");
+  quorate("vm set web1 --vcpus 1 --on-panic pause --migrate-bandwidth 50MiB/s");
   await open("/vms/web1");
   const pending = page.locator(".facts > div", { hasText: "Pending changes" }).locator("dd");
   assert.equal(await pending.innerText(), "Kernel panic action, vCPUs");
@@ -583,7 +583,7 @@ test("a running VM has named pending changes, a balloon, memory snapshots, guest
   await choose("web1", "Create snapshot…");
   await field("Save memory").check();
   await submit();
-  assert.equal(snapshots("web1").snapshots[0]?.memory, true);
+  assert.equal(snapshots("web1").items[0]?.memory, true);
 
   // A host needs up to 30 s for its first two samples.
   const requested: string[] = [];
@@ -600,7 +600,7 @@ test("a running VM has named pending changes, a balloon, memory snapshots, guest
 
 test("the preview of a snapshot of a running VM names the next step", { skip: noKvm() }, async () => {
   await open("/vms/web1/snapshots");
-  await choose(snapshots("web1").snapshots[0]?.name ?? "", "Preview");
+  await choose(snapshots("web1").items[0]?.name ?? "", "Preview");
   assert.match(await dialog.getByRole("alert").innerText(), /must be stopped for this operation; shut that VM down first$/);
 });
 

@@ -42,7 +42,7 @@ export const listNames = (noun: string) => listItems<{ name: string }>(noun).map
 export const showNetwork = (name: string) => (JSON.parse(quorate(`network show ${name} -o json`)) as { item: NetworkDetails }).item;
 export const showOverlay = (name: string) => showNetwork(name) as OverlayNetwork;
 export const showPhysical = (name: string) => showNetwork(name) as PhysicalNetwork;
-export const showMacPool = () => (JSON.parse(quorate("mac-pool list -o json")) as { items: MacPoolView[] }).items[0];
+export const showMacPool = () => (JSON.parse(quorate("network mac-pool list -o json")) as { items: MacPoolView[] }).items[0];
 export const showVm = (name: string) => (JSON.parse(quorate(`vm show ${name} -o json`)) as { item: VmView }).item;
 export const nicsOf = (vm: string) => showVm(vm).spec.nics.map(({ id, bridge, network, ip }) => [id, bridge, network ?? null, ip ?? null]);
 export const showGroup = (name: string) =>

@@ -130,7 +130,7 @@ test("a host's network is changed in one trial and released, and network roles a
     ["DELETE", "/v1/clusters/1/network-roles/storage", {}],
   ]);
   await context.close();
-  quorate("host activate n1");
+  quorate("host activate n1 --no-wait");
 
   Object.assign(item, { edited: ["/etc/systemd/network/10-quorate-br0.network"], is_restored: true });
   const viewer = await signIn("nora", "viewer");

@@ -60,7 +60,7 @@ test("a bridge is adopted and checked, and its profiles and the MAC pool are edi
   const range = { first: "56:6f:00:00:00:00", last: "56:6f:00:00:00:0f" };
   await rowAction(page, "Default", "Edit");
   await textbox(dialog, "Address ranges").fill(`${range.first} - ${range.last}`);
-  await submit(page, `quorate mac-pool set ${range.first}-${range.last} --cluster Default`);
+  await submit(page, `quorate network mac-pool set ${range.first}-${range.last} --cluster Default`);
   assert.deepEqual(showMacPool()?.ranges, [range]);
   await page.getByText("0 of 16 addresses").waitFor();
 

@@ -68,7 +68,7 @@ def items(line: str) -> list[dict[str, Any]]:
 
 
 def count_snapshots(vm: str) -> int:
-    return len(json.loads(site().cli(f"-o json snapshot list {vm}"))["item"]["snapshots"])
+    return len(json.loads(site().cli(f"-o json snapshot list {vm}"))["items"])
 
 
 def start_backup(arguments: str) -> Future[str]:

@@ -201,7 +201,7 @@ class Projects(unittest.TestCase):
         self.assertIn(f'"addresses":["{address["ip"]}"]', self.apollo.call("GET /v1/rows")[1])
 
     def test_reports_come_from_the_warehouse_of_another_host_and_omit_the_other_project(self) -> None:
-        with self.assertRaisesRegex(AssertionError, "no host has a responding data warehouse.*upgrade"):
+        with self.assertRaisesRegex(AssertionError, "no host has a responding data warehouse.*status dwhd"):
             self.apollo.cli("report uptime")
         database = site().dir / "dwh.db"
         options = [f"--database=sqlite:{database}", f"--socket={site().dir}/n1/run/hostd.sock"]
@@ -236,7 +236,7 @@ class Projects(unittest.TestCase):
 
     def check_local_and_remote_reports(self, database: str) -> None:
         rows = as_admin("GET /v1/reports/backups")["rows"]
-        for line in ("-o json report backups", "report backups -o json --keep-hours 1d --keep-days 2d"):
+        for line in ("-o json report backups", "report backups -o json"):
             self.assertEqual(json.loads(site().cli(f"{line} --database {database}")), rows)
         for source in (f"--database {database}", "--project apollo"):
             self.assertIn("repository: vault", site().cli(f"report backups -o yaml {source}"))
@@ -250,12 +250,8 @@ class Projects(unittest.TestCase):
         server = f"--server https://{N2}:{V1_PORT} --ca n1/data/identity/ca.pem --token-file apollo.token"
         sh(f"cd {site().dir}; {quorate} login apollo {server}")
         # Only the local warehouse shows the other project.
-        for url, option, is_local in (
-            (database, "", True),
-            (database, "--context apollo", False),
-            (f"{database}.missing", "", False),
-        ):
-            settings = f"mount -t tmpfs none /etc/default; echo QUORATE_DATABASE={url} >/etc/default/dwhd"
+        settings = f"mount -t tmpfs none /etc/default; echo QUORATE_DATABASE={database} >/etc/default/dwhd"
+        for option, is_local in (("--context local", True), ("--context apollo", False), ("", False)):
             text = sh(f"unshare --mount sh -ec '{settings}; {quorate} report uptime {option}'")
             self.assertEqual(("apollo" in text, "zephyr" in text), (True, is_local), text)
 

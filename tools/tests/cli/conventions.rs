@@ -54,15 +54,16 @@ fn objects_are_created_once_and_shown_and_a_missing_one_exits_with_3() {
     let mut lines: Vec<String> = lines.chain(others.split(',').map(str::to_owned)).collect();
     lines.retain(|line| exit_code(&host, &format!("{line} nosuch")) != 3);
     assert!(lines.is_empty(), "{lines:?}");
-    assert!(host.warnings("vm stop web --timeout 120").contains("no effect without --wait"));
-    assert!(!host.warnings("vm stop web --timeout 120 --wait").contains("no effect"));
+    assert_eq!(exit_code(&host, "vm stop web --timeout 120"), 0);
+    for line in ["vm start web", "vm stop web --power-off"] {
+        assert_eq!(exit_code(&host, &format!("{line} --no-wait --timeout 120")), 2, "{line}");
+    }
 
-    for line in ["backup list web", "affinity violations", "fence-device list"] {
+    for line in ["backup list web", "affinity violations", "affinity status", "fence-device list"] {
         assert_eq!(host.json(line)["items"], serde_json::json!([]), "{line}");
     }
-    assert!(host.json("affinity status").is_array());
     let snapshots = host.json("snapshot list web");
-    assert_eq!(snapshots["items"], snapshots["item"]["snapshots"]);
+    assert!(snapshots.get("item").is_none() && snapshots.get("schedule").is_some(), "{snapshots}");
     assert_eq!(snapshots["items"][0], host.json("snapshot show web monday")["item"]);
 
     // Only the first poll fits in this timeout, and the worker has not even started by then.

@@ -17,7 +17,7 @@ fn a_domain_moves_between_data_centers_with_its_data() {
     west.ok("cluster create far --data-center East");
     west.ok("host maintenance n2 --wait");
     west.ok("host set n2 --cluster far");
-    west.ok("host activate n2");
+    west.ok("host activate n2 --no-wait");
     dir.sh("mkdir -p two");
     east.ok("storage create two --shared ~/two");
     let summary = || {
@@ -82,12 +82,12 @@ fn a_tenant_creates_vms_only_from_what_they_were_granted() {
 fn a_custom_role_is_granted_changed_listed_and_revoked() {
     let dir = TestDir::new();
     let host = site_with_template(&dir);
-    host.ok("custom-role create Backup --permission vm.snapshot");
+    host.ok("role custom create Backup --permission vm.snapshot");
     let ann = user_options(&dir, &host, "ann", "backup --cluster Default");
     host.when_idle(&format!("{ann} snapshot create web nightly"));
     assert_eq!(host.snapshots("web"), ["nightly"]);
     host.rejects(&format!("{ann} vm delete web"), "needs the role admin");
-    host.ok("custom-role set backup --permission vm.create,disk.manage");
+    host.ok("role custom set backup --permission vm.create,disk.manage");
     host.rejects(&format!("{ann} snapshot create web second"), "needs the role admin");
     host.ok(&format!("{ann} vm create thin --template base"));
     host.ok(&format!("{ann} vm create empty --size 16MiB {SMALL}"));
@@ -99,7 +99,7 @@ fn a_custom_role_is_granted_changed_listed_and_revoked() {
     host.ok("role grant viewer --user ann --cluster Default");
     host.rejects("role revoke admin --user ann --cluster Default", "is viewer on the cluster, not admin");
     assert!(host.warnings("role revoke --user ann --cluster Default").contains("still has the custom role backup"));
-    host.rejects("custom-role delete backup", "ann@local still has the role");
+    host.rejects("role custom delete backup", "ann@local still has the role");
     host.ok("role revoke backup --user ann --cluster Default");
     assert_eq!(host.json(&format!("{ann} vm list"))["items"], json!([]));
 }

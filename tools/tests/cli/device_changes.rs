@@ -71,9 +71,13 @@ fn removing_a_device_prints_its_options_and_the_new_boot_order() {
     let host = imported_vm(&dir);
     assert_prints(&host, "--dry-run vm set erp --no-nics", &["the boot order of VM erp would be CD1, sata0\n"]);
     let options = format!("NIC net0 of VM erp had mac={MAC},model=e1000e,slot=6;");
-    assert_prints(&host, "vm hotunplug erp net0", &[&options, "the boot order of VM erp is now CD1, sata0\n"]);
-    host.ok("vm hotplug erp --disk id=data,path=/data");
+    assert_prints(
+        &host,
+        "vm hotunplug erp net0 --no-wait",
+        &[&options, "the boot order of VM erp is now CD1, sata0\n"],
+    );
+    host.ok("vm hotplug erp --disk id=data,path=/data --no-wait");
     assert_prints(&host, "disk detach erp-sata0 erp", &["serial=S1", "the boot order of VM erp is now CD1\n"]);
     assert_prints(&host, "vm set erp --no-cdroms", &["the boot order of VM erp is now the default"]);
-    assert_eq!(host.warnings("vm hotunplug erp data"), "");
+    assert_eq!(host.warnings("vm hotunplug erp data --no-wait"), "");
 }

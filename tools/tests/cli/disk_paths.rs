@@ -122,7 +122,7 @@ fn with_kvm_a_migration_compares_hot_plugged_and_read_only_files() {
     n1.rejects("vm migrate w --wait", "w.raw differs from the file that the guest reads on host n1");
     dir.sh("cp one/w.raw two");
     n1.ok("vm migrate w --wait");
-    n1.ok("vm plug w --disk id=data,path=~/images/data --wait");
+    n1.ok("vm hotplug w --disk id=data,path=~/images/data --wait");
     n1.rejects("vm migrate w --wait", "data is not the file that the guest writes on host n2");
     n1.ok("vm stop w --power-off --wait");
     n1.rejects("vm start w --host n1 --wait", "data is not the file that the VM last used on host n2");

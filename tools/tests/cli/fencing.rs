@@ -50,7 +50,7 @@ impl Bmc {
     /// The command that gives `host` this BMC.
     fn add_to(&self, host: &str) -> String {
         let options = format!("--option ip=127.0.0.1 --option ipport={} --option username=admin", self.port);
-        format!("fencing add {host} bmc --agent fence_ipmilan {options} --password-file password")
+        format!("fence-device create {host} bmc --agent fence_ipmilan {options} --password-file password")
     }
 }
 
@@ -75,10 +75,10 @@ fn a_right_bmc_switches_its_host_and_a_wrong_or_shared_one_is_not_used() {
     let (right, wrong) = (Bmc::start(&dir, "right", true, 0), Bmc::start(&dir, "wrong", false, 0));
 
     n1.ok(&wrong.add_to("n2"));
-    n1.rejects("fencing test n2", "as off while the host was running");
+    n1.rejects("fence-device test n2", "as off while the host was running");
     assert!(n1.ok("host show n2").contains("bmc failed a test by reporting the running host as off"));
     n1.ok(&right.add_to("n2"));
-    n1.ok("fencing test n2");
+    n1.ok("fence-device test n2");
     n1.rejects(&right.add_to("n1"), "address and plug of device bmc of host n2");
 
     // A heartbeat from a host that had stalled would cancel the power request.
@@ -96,7 +96,7 @@ fn a_slow_bmc_gets_its_power_timeout() {
     let (n1, mut n2) = two_hosts(&dir);
     let bmc = Bmc::start(&dir, "slow", true, 46);
     n1.ok(&format!("{} --option power_timeout=120", bmc.add_to("n2")));
-    n1.ok("fencing test n2");
+    n1.ok("fence-device test n2");
     n2.kill();
     n1.ok("host power n2 off --wait --timeout 3m");
     assert_eq!(dir.sh("cat slow/power"), "0");
@@ -109,7 +109,7 @@ fn the_next_order_is_used_when_a_verified_bmc_fails() {
     let [first, second] = ["first", "second"].map(|name| Bmc::start(&dir, name, true, 0));
     n1.ok(&format!("{} --option power_timeout=2", first.add_to("n2")));
     n1.ok(&format!("{} --order 2", second.add_to("n2").replace(" bmc ", " spare ")));
-    n1.ok("fencing test n2");
+    n1.ok("fence-device test n2");
     dir.sh("sed -i '/set power/d' first/control");
     n2.kill();
     n1.ok("host power n2 off --wait");
@@ -120,16 +120,16 @@ fn the_next_order_is_used_when_a_verified_bmc_fails() {
 fn mistakes_in_a_definition_are_named() {
     let dir = TestDir::new();
     let host = dir.site("n1");
-    let add = "fencing add n1 bmc --agent fence_ipmilan --option username=admin";
+    let add = "fence-device create n1 bmc --agent fence_ipmilan --option username=admin";
     host.rejects(&format!("{add} --option power_timout=60"), "no option power_timout; did you mean power_timeout?");
     host.rejects(&format!("{add} --option lanplus=2"), "lanplus is a flag");
     dir.sh("echo 127.0.0.1 >address");
     host.rejects(&format!("{add} --secret-file ip=address"), "ip cannot be a secret");
-    host.rejects("fencing add n1 bmc --agent fence_ipmlan", "did you mean fence_ipmilan?");
+    host.rejects("fence-device create n1 bmc --agent fence_ipmlan", "did you mean fence_ipmilan?");
     // Without an address the agent contacts nothing.
     host.ok(&format!("{add} --option power-timeout=60 --option lanplus=Yes --option login_timeout=5"));
-    host.rejects("fencing test n1", "fence address");
-    let missing = host.command("fencing remove n1 pdu").output().unwrap();
+    host.rejects("fence-device test n1", "fence address");
+    let missing = host.command("fence-device delete n1 pdu").output().unwrap();
     assert_eq!(missing.status.code(), Some(3), "{}", String::from_utf8_lossy(&missing.stderr));
 }
 
@@ -139,11 +139,11 @@ fn every_credential_is_encrypted_and_reaches_the_agent() {
     let (n1, _n2) = two_hosts(&dir);
     let bmc = Bmc::start(&dir, "bmc", true, 0);
     n1.ok(&bmc.add_to("n2").replace("--password-file password", "--secret-file passwd=password"));
-    n1.ok("fencing test n2");
+    n1.ok("fence-device test n2");
     dir.sh("echo privacy-s3cret >privacy");
     let secrets = "--option community=community-s3cret --secret-file snmp_priv_passwd=privacy";
     // Without an address the agent contacts nothing.
-    n1.ok(&format!("fencing add n1 pdu --agent fence_apc_snmp --option plug=1 {secrets}"));
+    n1.ok(&format!("fence-device create n1 pdu --agent fence_apc_snmp --option plug=1 {secrets}"));
 
     let device = n1.json("host show n1")["item"]["fence_devices"][0].take();
     assert_eq!(device["secrets"], serde_json::json!(["community", "snmp_priv_passwd"]));
@@ -191,7 +191,7 @@ fn with_kvm_an_orderly_stop_of_hostd_does_not_cut_the_power() {
     n2.enable_lease_fencing();
     let bmc = Bmc::start(&dir, "bmc", true, 0);
     n1.ok(&bmc.add_to("n2"));
-    n1.ok("fencing test n2");
+    n1.ok("fence-device test n2");
     n1.ok("vm start db --host n2 --wait");
     assert!(n1.ok("host show n2").contains("bmc powers it off"));
 
@@ -216,7 +216,7 @@ fn with_kvm_every_view_reports_that_a_vm_is_not_protected() {
     let no_watchdog = "it has no watchdog";
     assert!(n1.warnings("vm start db --host n2 --wait").contains(no_watchdog));
     assert!(n1.warnings("vm show db").contains("host n1 is the only voter"));
-    for line in ["status", "host show n2", "rehearse host-loss n2"] {
+    for line in ["status", "host show n2", "simulate host-failure n2"] {
         assert!(n1.ok(line).contains(no_watchdog), "{line}: {}", n1.ok(line));
     }
     assert!(n1.ok("host show n1").contains("no guest restarts elsewhere"));
@@ -224,18 +224,18 @@ fn with_kvm_every_view_reports_that_a_vm_is_not_protected() {
 
     let bmc = Bmc::start(&dir, "bmc", true, 0);
     n1.ok(&format!("{} --option power_timeout=2", bmc.add_to("n2")));
-    n1.ok("fencing test n2");
+    n1.ok("fence-device test n2");
     until("the VM is exported as protected", || metric() == "1");
     assert!(n1.ok("host show n2").contains("bmc passed its last test"));
-    assert_eq!(n1.json("rehearse host-loss n2")["vms"][0]["to"], "n1");
+    assert_eq!(n1.json("simulate host-failure n2")["vms"][0]["to"], "n1");
 
     drop(bmc);
-    n1.try_to("fencing test n2").expect_err("the BMC is gone");
+    n1.try_to("fence-device test n2").expect_err("the BMC is gone");
     until("the VM is exported as unprotected again", || metric() == "0");
     let shown = n1.ok("host show n2");
     assert!(shown.contains("bmc failed its last test") && !shown.contains("powers it off"), "{shown}");
     assert!(n2.ok("status").contains("bmc failed its last check"), "{}", n2.ok("status"));
-    assert_eq!(n1.json("rehearse host-loss n2")["vms"][0]["fate"], "waits");
+    assert_eq!(n1.json("simulate host-failure n2")["vms"][0]["fate"], "waits");
 }
 
 /// `fence_kdump_send`, as the crash kernel of a host on loopback runs it.
@@ -259,8 +259,8 @@ fn with_kvm_a_host_keeps_its_power_during_a_crash_dump_and_its_guests_restart_by
     let (bmc, port) = (Bmc::start(&dir, "bmc", true, 0), reserve_port().to_string());
     n1.ok(&bmc.add_to("n2"));
     let options = format!("--option ipport={port} --option timeout=5 --option dump_timeout=300");
-    n1.ok(&format!("fencing add n2 kdump --agent fence_kdump {options}"));
-    assert!(n1.ok("fencing test n2").contains("kdump agent is installed"));
+    n1.ok(&format!("fence-device create n2 kdump --agent fence_kdump {options}"));
+    assert!(n1.ok("fence-device test n2").contains("kdump agent is installed"));
     n1.ok("vm start db --host n2 --wait");
 
     let arguments = ["-i", "1", "-p", port.as_str(), "127.0.0.1"];

@@ -185,7 +185,7 @@ fn a_floating_address_follows_a_migration_and_an_ha_restart_with_tun_with_kvm_wi
     dir.sh("ip link set n2 down");
     assert!(!client.responds_within(Duration::from_millis(500)));
     hosts[1].kill();
-    until("the host is fenced", || hosts[0].try_to("host fence n2 --is-off").is_ok());
+    until("the host is fenced", || hosts[0].try_to("host fence n2 --confirm-off").is_ok());
     client.wait_for_response("after the restart");
     assert_ne!(hosts[0].json("vm show echo")["item"]["host_name"], "n2");
 }

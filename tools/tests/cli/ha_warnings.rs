@@ -40,8 +40,8 @@ fn an_unreachable_redfish_device_is_reported_with_the_cause() {
     let dir = TestDir::new();
     let host = dir.site("n1");
     let options = format!("--option ip=127.0.0.1 --option ipport={} --option username=admin", reserve_port());
-    host.ok(&format!("fencing add n1 bmc --agent fence_redfish {options} --option password=s3cret"));
-    host.rejects("fencing test n1", "Connection refused");
+    host.ok(&format!("fence-device create n1 bmc --agent fence_redfish {options} --option password=s3cret"));
+    host.rejects("fence-device test n1", "Connection refused");
     let shown = host.ok("host show n1");
     assert!(shown.contains("bmc has not passed a test yet") && !shown.contains("powers it off"), "{shown}");
 }
@@ -51,8 +51,8 @@ fn a_url_path_and_the_default_method_pass_the_agents_metadata() {
     let dir = TestDir::new();
     let host = dir.site("n1");
     // Without an address the agents contact nothing.
-    host.ok("fencing add n1 bmc --agent fence_ipmilan --option method=onoff");
-    host.ok("fencing add n1 engine --agent fence_rhevm --option api_path=/ovirt-engine/api --option plug=vm1");
+    host.ok("fence-device create n1 bmc --agent fence_ipmilan --option method=onoff");
+    host.ok("fence-device create n1 engine --agent fence_rhevm --option api_path=/ovirt-engine/api --option plug=vm1");
     let shown = host.ok("host show n1");
     assert!(shown.contains("method=onoff") && shown.contains("api_path=/ovirt-engine/api"), "{shown}");
 }

@@ -38,7 +38,7 @@ fn a_login_is_saved_privately_and_a_failed_one_changes_nothing() {
     assert_eq!(fs::metadata(&token).unwrap().permissions().mode() & 0o777, 0o600);
 
     let revoked = host.json("token create --purpose admin");
-    host.ok(&format!("token revoke {}", revoked["id"]));
+    host.ok(&format!("token delete {}", revoked["id"]));
     fs::write(dir.path("admin"), revoked["token"].as_str().unwrap()).unwrap();
     expect(&format!("login rw {admin}"), 1, "it was revoked");
     expect(&format!("login ../rw {viewer}"), 2, "name of the context is invalid");
@@ -101,7 +101,7 @@ fn with_kvm_with_seabios_a_reboot_outlasts_hostd_and_applies_pending_changes() {
     assert_eq!((&second["spec_pending"], &second["last_exit"]["reason"]), (&false.into(), &"guest_powered_off".into()));
     assert!(second["started"] != first["started"] && second["created"] == first["created"]);
 
-    host.ok("vm reboot web");
+    host.ok("vm reboot web --no-wait");
     host.restart();
     assert!(wait_for_boot(&host)["epoch"].as_u64() > second["epoch"].as_u64());
 }

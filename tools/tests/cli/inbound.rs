@@ -66,7 +66,7 @@ fn the_api_address_has_one_holder_through_a_freeze_a_handover_and_a_lost_quorum_
 
     let releases = || hosts[second].ok("events --kind ApiAddressReleased").matches("ApiAddressReleased").count();
     let (before, began) = (releases(), Instant::now());
-    hosts[frozen].ok(&format!("host maintenance n{}", second + 1));
+    hosts[frozen].ok(&format!("host maintenance n{} --no-wait", second + 1));
     until("the address is handed over", || holder(&dir).is_some_and(|host| host != second) && responds(&dir));
     println!("the handover took {:.1?}", began.elapsed());
     hosts[second].catch_up();

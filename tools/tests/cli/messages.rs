@@ -31,7 +31,7 @@ fn errors_name_their_object_and_a_command_that_works() {
     ] {
         host.rejects(line, expected);
     }
-    assert!(host.ok("vm stop web").starts_with("VM web is Down"));
+    assert!(host.ok("vm stop web --no-wait").starts_with("VM web is Down"));
     host.ok("vm create empty --firmware bios --size 1MiB");
     until("the boot check has read the disk", || {
         host.warnings("vm set empty --no-nics").contains("has no boot loader, so the guest cannot boot from it")
@@ -74,14 +74,15 @@ fn device_changes_report_what_they_detach_and_truncate() {
     host.rejects("vm hotplug web --disk id=root,path=disk:logs", "VM web already has a disk with the ID root");
     host.rejects("vm hotplug web --nic id=lan,bridge=br1", "`quorate vm hotunplug web lan`");
     until("the host reports its interfaces", || host.json("host show n1")["item"]["machine"].is_object());
-    let warnings = host.warnings("vm hotplug web --nic id=wan,bridge=no-such-br");
+    let warnings = host.warnings("vm hotplug web --nic id=wan,bridge=no-such-br --no-wait");
     assert!(warnings.contains("no host has reported a bridge no-such-br"), "{warnings}");
     if let Some(known) = host.json("host show n1")["item"]["machine"]["nics"][0]["name"].as_str() {
-        assert_eq!(host.warnings(&format!("vm hotplug web --nic id=known,bridge={known}")), "");
+        assert_eq!(host.warnings(&format!("vm hotplug web --nic id=known,bridge={known} --no-wait")), "");
     }
-    let warnings = host.warnings("vm hotplug web --disk id=data,path=disk:logs,serial=0123456789abcdefghijK");
+    let warnings = host.warnings("vm hotplug web --disk id=data,path=disk:logs,serial=0123456789abcdefghijK --no-wait");
     assert!(warnings.contains("the guest sees \"0123456789abcdefghij\""), "{warnings}");
-    let warnings = host.warnings("vm hotplug web --disk id=scsi,path=/a,bus=scsi,serial=0123456789abcdefghijK");
+    let warnings =
+        host.warnings("vm hotplug web --disk id=scsi,path=/a,bus=scsi,serial=0123456789abcdefghijK --no-wait");
     assert!(!warnings.contains("the guest sees"), "{warnings}");
 }
 
@@ -97,7 +98,7 @@ fn with_kvm_a_vm_explains_pending_changes_its_exit_and_a_rejected_start() {
     host.ok("vm create twin --firmware bios --memory 64MiB --disk id=root,path=~/images/disk.raw");
     host.ok("vm create other --firmware bios --memory 64MiB --disk id=root,path=~/images/disk.raw");
     dir.sh("cp writer.raw images/disk.raw");
-    host.ok("vm start twin");
+    host.ok("vm start twin --no-wait");
     let simulated = host.ok("simulate start other");
     assert!(simulated.contains("would be rejected") && simulated.contains("in use by VM twin"), "{simulated}");
 
@@ -113,7 +114,7 @@ fn with_kvm_a_vm_explains_pending_changes_its_exit_and_a_rejected_start() {
     assert!(!log().contains("lost the connection to the VMM"), "{}", log());
 
     host.rejects("vm start web", "4194304 MiB of memory requested");
-    let why = host.ok("why web");
+    let why = host.ok("vm why web");
     assert!(why.contains("(from an earlier run)") && why.contains("`quorate simulate start web`"), "{why}");
 }
 
@@ -125,7 +126,7 @@ fn with_kvm_an_unusable_path_is_reported_when_it_is_typed_and_by_why() {
         ("vm create web --firmware bios --memory 64MiB --no-nics --disk id=root,path=~/images/typo.raw", "typo.raw"),
         ("vm set web --disk id=root,path=~/writer.raw", "writer.raw"),
     ] {
-        for text in [host.warnings(line), host.ok("why web")] {
+        for text in [host.warnings(line), host.ok("vm why web")] {
             assert!(text.contains("the start would be rejected") && text.contains(file), "{text}");
         }
     }

@@ -214,7 +214,7 @@ fn a_bridge_is_adopted_and_its_guests_follow_links_and_profiles_with_tun_with_kv
     let site = Site::new();
     let host = &site.host;
     site.dir.sh("ip link add Br_0 mtu 9000 up type bridge");
-    host.ok("mac-pool set 56:6f:00:00:00:01-56:6f:00:00:00:02");
+    host.ok("network mac-pool set 56:6f:00:00:00:01-56:6f:00:00:00:02");
     site.create_vm("web --image writer.raw --firmware bios --nic id=net0,bridge=Br_0,link=down --start --wait");
     host.rejects("network adopt br1", "this host has no bridge br1");
     host.ok("network adopt Br_0");

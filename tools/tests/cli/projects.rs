@@ -35,7 +35,7 @@ fn a_member_does_the_daily_jobs_and_another_project_sees_none_of_them() {
         "disk upload writer.raw --name shop-image",
         "disk download shop-image back.raw",
         "vm create shop-db --image shop-image --firmware bios --memory 64MiB",
-        "why shop-db",
+        "vm why shop-db",
         "template create shop-db shop-gold",
         "vm create shop-thin --template shop-gold",
         "security-group create shop-web",
@@ -116,7 +116,7 @@ fn a_tenant_is_not_advised_to_get_a_view_of_the_site() {
     let host = site_with_template(&dir);
     host.ok("cluster set Default --isolated");
     let ann = user_options(&dir, &host, "ann", "admin --cluster Default");
-    assert!(host.ok(&format!("{ann} why web")).contains("`quorate vm start web --dry-run`"));
+    assert!(host.ok(&format!("{ann} vm why web")).contains("`quorate vm start web --dry-run`"));
     host.ok("role grant operator --user ann --storage one");
     host.rejects(&format!("{ann} disk upload writer.raw --name own"), "ask a site admin to upload the image");
 }

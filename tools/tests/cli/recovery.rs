@@ -1,4 +1,4 @@
-//! `quorate recover` must not reuse IDs or cursors, and must keep secrets.
+//! `quorate site recover` must not reuse IDs or cursors, and must keep secrets.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -153,7 +153,7 @@ fn recover_warns_on_a_host_without_the_key() {
     let dir = TestDir::new();
     let mut host = dir.site("n1");
     host.kill();
-    let preview = |host: &Host| host.try_to("recover --data-dir ~/n1/data").unwrap_err();
+    let preview = |host: &Host| host.try_to("site recover --data-dir ~/n1/data").unwrap_err();
     assert!(!preview(&host).contains("cannot decrypt"));
     dir.sh("rm n1/data/identity/ca.key");
     assert!(preview(&host).contains("n1/data/identity/ca.key from a host"));
@@ -165,7 +165,7 @@ fn recover_rejects_a_key_file_of_another_site_and_accepts_a_pasted_one() {
     let (mut host, _other) = (dir.site("n1"), dir.site("other"));
     host.kill();
     dir.sh("cp n1/data/identity/ca.key own.key; cp other/data/identity/ca.key n1/data/identity/");
-    let recover = "recover --data-dir ~/n1/data --all-other-hosts-are-off";
+    let recover = "site recover --data-dir ~/n1/data --all-other-hosts-are-off";
     until("it is rejected", || host.try_to(recover).unwrap_err().contains("not the key of this site's CA"));
     dir.sh("(cat own.key; echo) >n1/data/identity/ca.key");
     host.ok(recover);

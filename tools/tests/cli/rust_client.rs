@@ -125,7 +125,7 @@ fn responses_and_events_round_trip_without_unknown_values() {
         "user add alice",
         "role grant admin --user alice",
         "role grant operator --user alice --storage one",
-        "custom-role create helpdesk --permission vm.power",
+        "role custom create helpdesk --permission vm.power",
         "repository confirm vault --key-file sheet",
         "backup schedule set nightly --all --daily 02:00 --keep 14d",
         "backup create db",

@@ -10,12 +10,21 @@ use crate::site::{Host, TestDir, until};
 
 /// Boots a guest whose shutdown lasts until [`finish_shutdown`].
 fn boot(dir: &TestDir, host: &Host, name: &str) {
+    define(dir, host, name, "--run-strategy always --start --wait");
+    wait_for_power_button(dir, name);
+}
+
+fn define(dir: &TestDir, host: &Host, name: &str, options: &str) {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/slow_shutdown.s");
     let image = format!("images/{name}.raw");
     dir.sh(&format!("as --32 -o b.o {source}; objcopy -O binary b.o {image}; truncate -s 1M {image}"));
     let machine = format!("--disk id=root,path=~/{image} --firmware bios --memory 64MiB --no-nics");
-    host.ok(&format!("vm create {name} {machine} --run-strategy always --start --wait"));
-    until("the guest has enabled its power button", || fs::read(dir.path(&image)).unwrap()[512] == 1);
+    host.ok(&format!("vm create {name} {machine} {options}"));
+}
+
+fn wait_for_power_button(dir: &TestDir, name: &str) {
+    let image = dir.path(&format!("images/{name}.raw"));
+    until("the guest has enabled its power button", || fs::read(&image).unwrap()[512] == 1);
 }
 
 fn finish_shutdown(dir: &TestDir, name: &str) {
@@ -25,6 +34,28 @@ fn finish_shutdown(dir: &TestDir, name: &str) {
 
 fn show(host: &Host, name: &str) -> Value {
     host.json(&format!("vm show {name}"))["item"].take()
+}
+
+#[test]
+fn with_kvm_with_seabios_a_start_and_a_stop_wait_unless_they_get_no_wait() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    define(&dir, &host, "web", "--run-strategy manual");
+    let started = host.ok("vm start web");
+    assert!(started.starts_with("VM web is Up on host n1"), "{started}");
+    assert_eq!(show(&host, "web")["status"], "Up");
+
+    wait_for_power_button(&dir, "web");
+    let stop = host.command("vm stop web --timeout 1s").output().unwrap();
+    let error = String::from_utf8_lossy(&stop.stderr);
+    assert!(stop.status.code() == Some(1) && error.contains("did not shut down within 1"), "{error}");
+    assert_eq!(show(&host, "web")["status"], "Up");
+    host.ok("vm stop web --power-off");
+    assert_eq!(show(&host, "web")["status"], "Down");
+
+    let started = host.ok("vm start web --no-wait");
+    assert!(started.starts_with("VM web is ") && !started.contains("Up on host"), "{started}");
+    until("the VM is up", || show(&host, "web")["status"] == "Up");
 }
 
 #[test]

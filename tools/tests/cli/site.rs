@@ -254,12 +254,7 @@ impl Host {
 
     pub fn snapshots(&self, vm: &str) -> Vec<String> {
         let listed = self.json(&format!("snapshot list {vm}"));
-        listed["item"]["snapshots"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|it| it["name"].as_str().unwrap().to_owned())
-            .collect()
+        listed["items"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().to_owned()).collect()
     }
 
     /// Repeats a command while a background job, such as a cleanup, is in its way.
@@ -377,13 +372,13 @@ impl Host {
         self.kill();
         let data = self.home().join("data");
         fs::remove_dir_all(&data).and_then(|()| fs::rename(self.dir.join(name), &data)).unwrap();
-        self.ok(&format!("store adopt --data-dir {}", data.display()));
+        self.ok(&format!("host store adopt --data-dir {}", data.display()));
     }
 
-    /// Runs `quorate recover` and starts hostd. Returns what the command printed.
+    /// Runs `quorate site recover` and starts hostd. Returns what the command printed.
     pub fn recover(&mut self) -> String {
         self.kill();
-        let line = format!("recover --data-dir ~/{}/data --all-other-hosts-are-off", self.name);
+        let line = format!("site recover --data-dir ~/{}/data --all-other-hosts-are-off", self.name);
         let mut printed = String::new();
         // A child of the killed process may hold the lock of the store for a moment.
         until(&line, || self.try_to(&line).map(|output| printed = output).is_ok());

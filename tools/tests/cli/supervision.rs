@@ -59,7 +59,7 @@ fn a_panic_in_the_fencing_task_ends_hostd_and_another_host_takes_over() {
     assert_task_failure(&dir, &mut n1, "task grants-and-fencing panicked: injected fault");
     wait_for_new_leader(&n2);
     // The rules accept this only after the fencing task of the new leader has marked n1 as unresponsive.
-    until("n1 is fenced", || n2.try_to("host fence n1 --is-off").is_ok());
+    until("n1 is fenced", || n2.try_to("host fence n1 --confirm-off").is_ok());
 
     fs::remove_file(dir.path("n1/faults/grants-and-fencing.panic")).unwrap();
     n1.restart();
@@ -71,11 +71,11 @@ fn a_panic_in_one_power_fencing_attempt_ends_hostd() {
     let dir = TestDir::new();
     let [mut n1, n2, _n3] = three_hosts(&dir);
     // No such fence agent is installed, so nothing outside this test can be contacted.
-    n2.ok("fencing add n3 bmc --agent fence_not_installed");
+    n2.ok("fence-device create n3 bmc --agent fence_not_installed");
     until("n1 is up", || n2.json("host show n1")["item"]["status"] == "Up");
     inject(&dir, "power-fencing-attempt.panic");
     // The order goes to n1, the first host that is up. Its response may be lost when it exits.
-    let _ = n2.try_to("host power n3 on");
+    let _ = n2.try_to("host power n3 on --no-wait");
     assert_task_failure(&dir, &mut n1, "task power-fencing-attempt panicked: injected fault");
     wait_for_new_leader(&n2);
 

@@ -83,9 +83,3 @@ fn a_superseded_power_on_is_not_a_success() {
     let power_off = json!({"seq": 8, "action": "off", "by": "n1"});
     assert_exit("host power n2 on --wait", host(power_off), 1, "may still be off");
 }
-
-/// Like an older host, the mock has no route for projects, and would accept the write.
-#[test]
-fn a_host_without_projects_gets_no_write_for_a_project() {
-    assert_exit("--project shop security-group create web", Vec::new(), 1, "release has no projects");
-}

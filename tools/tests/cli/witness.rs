@@ -95,7 +95,7 @@ fn root_on_a_witness_reads_the_status_and_leaves_but_administers_nothing() {
     assert_eq!(witness.json("host check --config w/hostd.toml")["checks"][0]["name"], "witness");
     witness.ok("host log w");
     n1.ok("host log w");
-    witness.ok("host maintenance w");
+    witness.ok("host maintenance w --no-wait");
     witness.ok("leave");
     until("the witness has left", || n1.names("host") == ["n1", "n2"]);
 }
@@ -154,6 +154,6 @@ fn with_kvm_two_hosts_and_a_witness_survive_the_loss_of_each() {
     assert!(hosts[0].warnings("host maintenance n2 --wait").contains("no quorum while host n2 is down"));
     assert_eq!((db(&hosts[1])["epoch"].take(), db(&hosts[1])["status"].take()), (epoch, json!("Up")));
     assert!(!has_ca_key(&dir, "w"));
-    hosts[0].ok("host maintenance w");
+    hosts[0].ok("host maintenance w --no-wait");
     assert!(hosts[0].warnings("host remove w").contains("only one votes"));
 }

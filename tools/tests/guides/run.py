@@ -953,7 +953,7 @@ def network_topologies(g: Guide) -> None:
     g.run("network create back", swap=plain)
     g.run("network show front", r"router: +shop\nrouted to: +back\n")
     for vm in ("lb1", "lb2"):
-        g.sh(f"quorate vm hotplug {vm} --nic id=net0,network=front")
+        g.sh(f"quorate vm hotplug {vm} --nic id=net0,network=front --no-wait")
         g.run(f"vm nic {vm}")
     g.run("network create lab", swap=plain)
     g.run("vm hotplug")
@@ -971,7 +971,7 @@ def physical_networks(g: Guide) -> None:
     g.run("network create lan20", "created")
     g.run("vm create web1", swap=BIOS | {" --start": ""})
     g.run("network show lan20", r"VLAN: +20[^$]*web1 +net0 ")
-    g.sh("quorate vm hotplug web1 --nic id=old,bridge=br0")
+    g.sh("quorate vm hotplug web1 --nic id=old,bridge=br0 --no-wait")
     g.run("network adopt", "NICs moved: 1")
     g.run("network check", f"{HOST} +0 of 0 +ok")
     g.run("network profile set")
@@ -1030,7 +1030,7 @@ def security_groups(g: Guide) -> None:
     g.site("web1", "db1")
     g.sh("quorate network create default --encrypt off")
     for vm in ("web1", "db1"):
-        g.sh(f"quorate vm hotplug {vm} --nic id=net0,network=default")
+        g.sh(f"quorate vm hotplug {vm} --nic id=net0,network=default --no-wait")
     for command in ("create web", "create db", "allow web", "allow db"):
         g.run(f"security-group {command}")
     g.run("vm nic web1 net0 --groups")

@@ -78,7 +78,7 @@ class Changes:
 
     def enter_maintenance(self):
         self.via.sh(f"quorate host maintenance {self.host.name} --wait")
-        until("the host is not the SPM", lambda: self.host.name not in self.via.sh("quorate spm"))
+        until("the host is not the SPM", lambda: self.host.name not in self.via.sh("quorate storage spm"))
 
     def keeps(self, options, command=None):
         self.via.sh(f"{command or self.set} {options}")

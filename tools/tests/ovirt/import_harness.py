@@ -180,7 +180,8 @@ class ImportCase(Case):
     def source_vm(self, name, options="", start=True):
         self.site.cli(f"vm create {name} --image guest.raw --storage one --firmware bios --memory 32MiB {options}")
         self.names.append(name)
-        self.addCleanup(lambda: [succeeds(lambda it=it: it.cli(f"vm stop {name} --power-off")) for it in self.sites()])
+        power_off = f"vm stop {name} --power-off --no-wait"
+        self.addCleanup(lambda: [succeeds(lambda it=it: it.cli(power_off)) for it in self.sites()])
         if start:
             self.site.cli(f"vm start {name} --wait")
             until(f"{name} writes", lambda: self.last_write(self.site, name))

@@ -35,7 +35,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let create = ["vm", "create", VM, "--machine", "q-bios-3", "--clipboard"];
     stage.quorate(SOURCE, &[&create[..], &["--vcpus", "1", "--memory", "384MiB", "--disk", &disk]].concat()).await?;
     let (guest, started_ns) = (Guest::defined(stage, SOURCE, VM).await?, stage.now_ns());
-    stage.quorate(SOURCE, &["vm", "start", VM, "--host", &SOURCE.to_string()]).await?;
+    stage.quorate(SOURCE, &["vm", "start", VM, "--host", &SOURCE.to_string(), "--no-wait"]).await?;
     stage.wait_for_console(SOURCE, X_SERVER_READY, started_ns, BOOT_LIMIT).await?;
 
     let proxy = VncProxy::start(stage, SOURCE, VM).await?;

@@ -41,12 +41,12 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let [via, runner] = others[..] else { anyhow::bail!("expected three hosts") };
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{ROOT_DISK}");
     let web1 =
-        define(stage, via, "web1", &["--firmware", "bios", "--disk", &disk, "--host-name", "web1", "--ha"]).await?;
+        define(stage, via, "web1", &["--firmware", "bios", "--disk", &disk, "--hostname", "web1", "--ha"]).await?;
     let requested_ns = stage.now_ns();
-    stage.quorate(via, &["vm", "start", "web1", "--host", &leader.to_string()]).await?;
+    stage.quorate(via, &["vm", "start", "web1", "--host", &leader.to_string(), "--no-wait"]).await?;
     let up = web1.boots(stage, leader, requested_ns).await?;
     table.seconds("vm start -> Linux guest in userland", (up.t_ns - requested_ns) as f64 / 1e9);
-    stage.quorate(via, &["why", "web1"]).await?;
+    stage.quorate(via, &["vm", "why", "web1"]).await?;
 
     stage.log_step("boot a second VM from a kernel file on another host");
     let command_line = &format!("{COMMAND_LINE} address=dhcp");

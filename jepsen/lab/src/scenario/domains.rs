@@ -185,8 +185,8 @@ async fn prepare(stage: &Stage, settings: &str) -> Result<()> {
     script(stage, SERVER, "serve").await?;
     stage.form_cluster().await?;
     stage.hosts_are_up().await?;
-    let hand_over = "set -e; quorate host set host1 --spm-priority=-1; quorate host maintenance host1
-        while quorate spm | grep -q host1; do sleep 1; done; quorate host activate host1";
+    let hand_over = "set -e; quorate host set host1 --spm-priority=-1; quorate host maintenance host1 --no-wait
+        while quorate storage spm | grep -q host1; do sleep 1; done; quorate host activate host1 --no-wait";
     stage.sh(SERVER, hand_over).await.map(drop)
 }
 

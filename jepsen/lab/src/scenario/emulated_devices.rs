@@ -62,7 +62,7 @@ async fn boot_and_migrate(stage: &Stage, guest: &Guest, firmware: &str, runs: u3
     stage.log_step(&format!("boot from a SATA disk with {firmware}"));
     let (since_ns, started) = (stage.now_ns(), Instant::now());
     let [mut host, mut other] = HOMES;
-    stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &host.to_string()]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &host.to_string(), "--no-wait"]).await?;
     let ready = wait_for_workload(stage, "load: ready ", since_ns, BOOT_TIMEOUT).await?;
     expect_values(&ready, &[("firmware", firmware), ("disk", "ahci"), ("nic", "e1000e"), ("virtio_modules", "0")])?;
     table.seconds(&format!("{firmware}: vm start -> workload ready"), started.elapsed().as_secs_f64());

@@ -57,7 +57,7 @@ impl FenceDevices {
         });
         for host in hosts {
             let add = format!(
-                "echo {PASSWORD} | quorate fencing add {host} bmc --agent fence_lab --option ip={ADDRESS} --option plug={host} --password-file -"
+                "echo {PASSWORD} | quorate fence-device create {host} bmc --agent fence_lab --option ip={ADDRESS} --option plug={host} --password-file -"
             );
             stage.sh(via, &add).await?;
             verify(stage, via, host).await?;
@@ -72,7 +72,7 @@ impl FenceDevices {
 
 /// Verifies the device of a running host now, instead of at the leader's next check.
 pub async fn verify(stage: &Stage, via: HostId, host: HostId) -> Result<()> {
-    stage.quorate(via, &["fencing", "test", &host.to_string()]).await.map(drop)
+    stage.quorate(via, &["fence-device", "test", &host.to_string()]).await.map(drop)
 }
 
 /// Runs on its own thread. The socket stays in the network namespace in which it was created.

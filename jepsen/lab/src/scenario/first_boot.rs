@@ -50,7 +50,7 @@ pub async fn run(stage: &mut Stage, first_host: HostId, second_host: Option<Host
     table.seconds("vm start -> first boot done", (first.t_ns - requested_ns) as f64 / 1e9);
 
     stage.log_step("the graphical console shows firmware and boot loader output");
-    let screenshot = format!("quorate vm screen {NAME} --picture /tmp/{NAME}.png && wc -c </tmp/{NAME}.png");
+    let screenshot = format!("quorate vm vnc {NAME} --screenshot /tmp/{NAME}.png && wc -c </tmp/{NAME}.png");
     let bytes = stage.sh(CLIENT_HOST, &screenshot).await?;
     println!("  {} bytes of PNG", bytes.trim());
     ensure!(bytes.trim().parse::<u32>().is_ok_and(|bytes| bytes > DARK_PNG_BYTES), "the screenshot is blank");
@@ -98,7 +98,7 @@ async fn define(stage: &Stage, keys: &TempDir, key: &Key) -> Result<Guest> {
     let variables = format!("/dev/disk/by-id/virtio-{VARIABLES}");
     let mut words = vec!["vm", "create", NAME, "--vcpus", "1", "--memory", "256MiB", "--disk", &disk];
     words.extend(["--uefi-variables", &variables]);
-    words.extend(["--nic", "id=lan,bridge=br0", "--address", &address, "--host-name", NAME]);
+    words.extend(["--nic", "id=lan,bridge=br0", "--address", &address, "--hostname", NAME]);
     words.extend(["--user", USER, "--ssh-key", &key.public, "--user-data", USER_DATA_ON_HOST]);
     stage.quorate(CLIENT_HOST, &words).await?;
     Guest::defined(stage, CLIENT_HOST, NAME).await

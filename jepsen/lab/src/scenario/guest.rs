@@ -77,7 +77,7 @@ impl Guest {
     /// Starts the guest on a host and returns the console line that marks userland.
     pub async fn start(&self, stage: &Stage, via: HostId, host: HostId) -> Result<ConsoleLine> {
         let since_ns = stage.now_ns();
-        stage.quorate(via, &["vm", "start", &self.name, "--host", &host.to_string()]).await?;
+        stage.quorate(via, &["vm", "start", &self.name, "--host", &host.to_string(), "--no-wait"]).await?;
         self.boots(stage, host, since_ns).await
     }
 

@@ -126,7 +126,7 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
     stage.hosts_are_up().await?;
     let before = stage.sh(runner, processes).await?;
     let begun = Instant::now();
-    stage.quorate(via, &["site", "upgrade"]).await?;
+    stage.quorate(via, &["site", "upgrade", "--no-wait"]).await?;
     let upgraded = async || {
         let listed = stage.query(via, &["host", "list"]).await?;
         let hosts = listed["items"].as_array().context("`host list` lists nothing")?;

@@ -34,9 +34,11 @@ pub async fn boots_once(stage: &Stage, host: HostId, vm: &str) -> Result<f64> {
     stage.quorate(host, &["vm", "set", vm, "--memory", "1GiB"]).await?;
     let since_ns = stage.now_ns();
     let run_once = ["--cdrom", &disc, "--boot-order", "CD1"];
-    stage.quorate(host, &[&["vm", "start", vm, "--host", &host.to_string()][..], &run_once].concat()).await?;
+    stage
+        .quorate(host, &[&["vm", "start", vm, "--host", &host.to_string(), "--no-wait"][..], &run_once].concat())
+        .await?;
     let prompt = stage.wait_for_console(host, FIRST_PROMPT, since_ns, RESPONSE_TIMEOUT).await?;
-    let screenshot = format!("quorate vm screen {vm} --picture {SCREENSHOT} && wc -c <{SCREENSHOT}");
+    let screenshot = format!("quorate vm vnc {vm} --screenshot {SCREENSHOT} && wc -c <{SCREENSHOT}");
     let shown = async || {
         let bytes: u32 = stage.sh(host, &screenshot).await?.trim().parse().context("parse the screenshot size")?;
         Ok((bytes > DARK_PNG_BYTES).then_some(bytes))

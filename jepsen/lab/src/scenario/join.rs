@@ -29,8 +29,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     }
 
     stage.log_step("create two clusters");
-    stage.quorate(FIRST, &["init", "--no-network"]).await?;
-    stage.quorate(ELSEWHERE, &["init", "--name", "elsewhere", "--no-network"]).await?;
+    stage.quorate(FIRST, &["init", "--no-network", "--no-wait"]).await?;
+    stage.quorate(ELSEWHERE, &["init", "--name", "elsewhere", "--no-network", "--no-wait"]).await?;
     let foreign = stage.new_token(ELSEWHERE).await?;
 
     stage.log_step("one token, one command, no password");
@@ -44,7 +44,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let revoked = stage.new_token(FIRST).await?;
     let listed = stage.query(FIRST, &["token", "list"]).await?;
     let newest = newest_token(&listed)?;
-    stage.quorate(FIRST, &["token", "revoke", &newest]).await?;
+    stage.quorate(FIRST, &["token", "delete", &newest]).await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
     for (token, expected) in [
         (&used, "used"),
@@ -74,7 +74,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     assert_rejected(stage, OUTSIDER, &["join", &foreign], "not of the site that the token names").await?;
 
     stage.log_step("a removed host with a valid certificate");
-    stage.quorate(FIRST, &["host", "maintenance", "host2"]).await?;
+    stage.quorate(FIRST, &["host", "maintenance", "host2", "--no-wait"]).await?;
     stage.quorate(FIRST, &["host", "remove", "host2"]).await?;
     let knocked = probe_api(stage, SECOND, FIRST).await?;
     ensure!(knocked.contains("403") && knocked.contains("was removed from this site at seq"), "{knocked}");

@@ -19,8 +19,8 @@ use crate::state::HostId;
 const DISK: &str = "shared1";
 const ADDRESS: &str = "10.77.0.104";
 const PING_INTERVAL_MS: u32 = 100;
-/// Bandwidth limits in MiB/s. The next one applies after the guest was too slow to outrun the current one.
-const CAPS: [&str; 3] = ["4", "2", "1"];
+/// Bandwidth limits. The next one applies after the guest was too slow to outrun the current one.
+const CAPS: [&str; 3] = ["4MiB/s", "2MiB/s", "1MiB/s"];
 /// Rewrites 8 MiB in a loop, 4 MiB at a time, with random data because zero pages are free to migrate.
 const WRITER: &str = "dd if=/dev/urandom of=/run/pattern bs=1M count=4 2>/dev/null; \
     (i=0; while :; do dd if=/run/pattern of=/run/dirt bs=1M count=4 seek=$((i * 4)) conv=notrunc 2>/dev/null; \

@@ -64,7 +64,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let first = HostId(1);
     let guest = Guest::define(stage, first, "web1", &shape).await?;
     // Slow enough to inject a fault during the copy.
-    stage.quorate(first, &["vm", "change", &guest.name, "--migrate-bandwidth", "12"]).await?;
+    stage.quorate(first, &["vm", "change", &guest.name, "--migrate-bandwidth", "12MiB/s"]).await?;
     guest.start(stage, first, HostId(2)).await?;
     settle(stage, &guest).await?;
     stage.echo = false;
@@ -122,7 +122,7 @@ async fn inject_fault(stage: &Stage, guest: &Guest, victim: Victim, moment: Fail
     };
     let via = alive(stage, Some(lost)).await?;
     let boot = last_boot(stage, guest).await?;
-    stage.quorate(via, &["vm", "migrate", &guest.name, "--to", &target.to_string()]).await?;
+    stage.quorate(via, &["vm", "migrate", &guest.name, "--to", &target.to_string(), "--no-wait"]).await?;
     wait_for(stage, guest, via, moment, source, target).await;
     stage.power(lost, PowerAction::Off).await?;
     // Any later write comes from another host.

@@ -28,7 +28,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let words = ["vm", "create", VM, "--firmware", "bios", "--memory", "128MiB", "--disk", disk];
     stage.quorate(HOST, &[&words[..], &["--nic", "id=lan,bridge=br0"]].concat()).await?;
     let since_ns = stage.now_ns();
-    stage.quorate(HOST, &["vm", "start", VM, "--host", &HOST.to_string()]).await?;
+    stage.quorate(HOST, &["vm", "start", VM, "--host", &HOST.to_string(), "--no-wait"]).await?;
     let banner = stage.wait_for_console(HOST, BANNER, since_ns, BOOT_LIMIT).await?;
     println!("  {HOST} | {}", banner.line.trim());
     stage.quorate(HOST, &["vm", "stop", VM, "--power-off", "--wait"]).await.map(drop)

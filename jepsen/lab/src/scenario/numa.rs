@@ -50,7 +50,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let pinned = ["--cpu-policy", "dedicated", "--numa-nodes", "2", "--pages", "2MiB", "--cmdline", cmdline];
     stage.quorate(SOURCE, &[&["vm", "set", "db"][..], &pinned].concat()).await?;
     let since_ns = stage.now_ns();
-    stage.quorate(SOURCE, &["vm", "start", "db", "--host", &SOURCE.to_string()]).await?;
+    stage.quorate(SOURCE, &["vm", "start", "db", "--host", &SOURCE.to_string(), "--no-wait"]).await?;
     stage.wait_for_console(SOURCE, "quorate-guest up", since_ns, BOOT_LIMIT).await?;
     check(stage, &mut table, SOURCE, &db).await?;
 

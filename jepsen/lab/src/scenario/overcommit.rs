@@ -126,7 +126,7 @@ async fn define(stage: &Stage, name: &str, memory_mib: u64) -> Result<Guest> {
 async fn start_all(stage: &Stage, guests: &[Guest]) -> Result<()> {
     for guest in guests {
         let since_ns = stage.now_ns();
-        stage.quorate(HOST, &["vm", "start", &guest.name]).await?;
+        stage.quorate(HOST, &["vm", "start", &guest.name, "--no-wait"]).await?;
         stage.wait_for_console(HOST, "quorate-guest up", since_ns, BOOT_LIMIT).await?;
     }
     Ok(())

@@ -30,7 +30,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("hot-plug a disk and a NIC");
     let begun = Instant::now();
-    stage.quorate(CLIENT_HOST, &["vm", "plug", &guest.name, "--disk", DATA, "--nic", NIC, "--wait"]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "hotplug", &guest.name, "--disk", DATA, "--nic", NIC, "--wait"]).await?;
     table.seconds("vm hotplug --wait, a disk and a NIC", begun.elapsed().as_secs_f64());
     wait_for_devices(stage, &guest, &["shared1", "shared2"], &["eth0", "lo"]).await?;
     guest.console(stage, CLIENT_HOST, &[SET_UP]).await?;
@@ -40,7 +40,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("no other VM can use the disk");
     let other = GuestSpec { vcpus: 1, disks: &["shared2"], address: None, agent: false, lease: false };
     let other = Guest::define(stage, CLIENT_HOST, "db1", &other).await?;
-    let rejected = stage.run(CLIENT_HOST, &["quorate", "vm", "start", &other.name]).await?;
+    let rejected = stage.run(CLIENT_HOST, &["quorate", "vm", "start", &other.name, "--no-wait"]).await?;
     ensure!(rejected.code != 0, "a disk that another guest has was given away");
     print!("  {}", rejected.stderr);
 
@@ -54,7 +54,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("unplug both devices");
     let begun = Instant::now();
-    stage.quorate(CLIENT_HOST, &["vm", "unplug", &guest.name, "shared2", "wan", "--wait"]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "hotunplug", &guest.name, "shared2", "wan", "--wait"]).await?;
     table.seconds("vm hotunplug --wait", begun.elapsed().as_secs_f64());
     wait_for_devices(stage, &guest, &["shared1"], &["lo"]).await?;
     other.start(stage, CLIENT_HOST, HOMES[0]).await?;
@@ -63,18 +63,18 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("a missing disk is reported and retried");
     let missing = "id=late,path=/var/lib/quorate-late.raw";
-    stage.quorate(CLIENT_HOST, &["vm", "plug", &guest.name, "--disk", missing]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "hotplug", &guest.name, "--disk", missing, "--no-wait"]).await?;
     let shown = async || stage.quorate(CLIENT_HOST, &["vm", "show", &guest.name]).await;
     let output = async || Ok(shown().await?.lines().find(|line| line.contains("not plugged")).map(str::to_owned));
     let line = stage.until("`vm show` reports the missing disk", TIMEOUT, output).await?;
     println!("  {}", line.trim());
-    stage.quorate(CLIENT_HOST, &["vm", "unplug", &guest.name, "late", "--wait"]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "hotunplug", &guest.name, "late", "--wait"]).await?;
 
     stage.log_step("plug the disk again and migrate back");
-    stage.quorate(CLIENT_HOST, &["vm", "plug", &guest.name, "--disk", DATA, "--wait"]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "hotplug", &guest.name, "--disk", DATA, "--wait"]).await?;
     stage.quorate(CLIENT_HOST, &["vm", "migrate", &guest.name, "--to", &HOMES[0].to_string(), "--wait"]).await?;
     wait_for_devices(stage, &guest, &["shared1", "shared2"], &["lo"]).await?;
-    stage.quorate(CLIENT_HOST, &["vm", "unplug", &guest.name, "shared2", "--wait"]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "hotunplug", &guest.name, "shared2", "--wait"]).await?;
     wait_for_devices(stage, &guest, &["shared1"], &["lo"]).await?;
     let output = guest.console(stage, CLIENT_HOST, &["disk-check"]).await?;
     ensure!(output.contains("disk-check ok"), "its first disk is not as it was written: {output}");

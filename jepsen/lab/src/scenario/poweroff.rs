@@ -73,7 +73,7 @@ async fn one_digest(stage: &Stage) -> Result<u64> {
         .await?;
     let digests = stage
         .until("all hosts are at one seq", Duration::from_secs(90), async || {
-            let digests = stage.query(HostId(1), &["state", "digest"]).await?;
+            let digests = stage.query(HostId(1), &["site", "state", "digest"]).await?;
             let hosts = digests["hosts"].as_array().context("no hosts in the digests")?;
             let mut seqs = hosts.iter().map(|host| host["digest"]["seq"].as_u64());
             let first = seqs.next().flatten();

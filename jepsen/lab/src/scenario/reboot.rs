@@ -98,7 +98,7 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, tab
     table.row("guests migrated, shut down by ACPI", format!("{}, {shut_down}", GUESTS.len() - ended.len()), "3, 2");
     stage.quorate(via, &["host", "list"]).await?;
     for (name, _) in GUESTS {
-        stage.quorate(via, &["vm", "stop", name]).await?;
+        stage.quorate(via, &["vm", "stop", name, "--no-wait"]).await?;
     }
     Ok(())
 }

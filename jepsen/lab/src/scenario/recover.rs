@@ -14,7 +14,7 @@ use crate::state::HostId;
 
 const SURVIVOR: HostId = HostId(1);
 const LOST: [HostId; 2] = [HostId(2), HostId(3)];
-const RECOVER_ARGS: [&str; 2] = ["recover", "--all-other-hosts-are-off"];
+const RECOVER_ARGS: [&str; 3] = ["site", "recover", "--all-other-hosts-are-off"];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
@@ -43,7 +43,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let running = stage.try_quorate(SURVIVOR, &RECOVER_ARGS).await?;
     ensure!(running.code != 0 && running.stderr.contains("in use"), "hostd runs: {}", running.stderr);
     stage.sh(SURVIVOR, "service hostd stop").await?;
-    let dry_run = stage.try_quorate(SURVIVOR, &["recover"]).await?;
+    let dry_run = stage.try_quorate(SURVIVOR, &["site", "recover"]).await?;
     ensure!(
         dry_run.code != 0 && dry_run.stderr.contains("nothing was changed"),
         "the dry run did not fail as expected: {}",

@@ -31,7 +31,7 @@ pub async fn run(stage: &mut Stage, migrations: u32) -> Result<()> {
     stage.quorate(CLIENT_HOST, &[&create[..], &["--disk", &root, "--disk", &data]].concat()).await?;
     let guest = Guest::defined(stage, CLIENT_HOST, VM).await?;
     let (mut host, mut other) = (HostId(1), HostId(2));
-    stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &host.to_string()]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &host.to_string(), "--no-wait"]).await?;
     let first_boot = wait_for_pass(stage, host, |line| line.contains(AT_START)).await?;
     guest.measure_vmm_overhead(stage, host).await?;
     table.row("at the start", AT_START, AT_START);

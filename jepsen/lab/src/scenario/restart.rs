@@ -145,7 +145,7 @@ async fn kill_during_start(stage: &Stage, guest: &Guest, via: HostId, runner: Ho
     stage.sh(runner, &format!("rm -f /tmp/enough; {watcher}")).await?;
     let delay_ms = rand::rng().random_range(0..1500);
     let since_ns = stage.now_ns();
-    stage.quorate(via, &["vm", "start", &guest.name, "--host", &runner.to_string()]).await?;
+    stage.quorate(via, &["vm", "start", &guest.name, "--host", &runner.to_string(), "--no-wait"]).await?;
     let first = guest.epoch(stage, via).await?;
     tokio::time::sleep(Duration::from_millis(delay_ms)).await;
     stage.sh(runner, "kill -9 $(cat /run/service/hostd/pid)").await?;

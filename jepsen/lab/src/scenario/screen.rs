@@ -54,7 +54,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
     let guest = define(stage).await?;
     let begun_ns = stage.now_ns();
-    stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &HOMES[0].to_string()]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &HOMES[0].to_string(), "--no-wait"]).await?;
     stage.wait_for_console(HOMES[0], "a shell is on the screen", begun_ns, BOOT_LIMIT).await?;
     let mut viewer = Viewer::open(stage, CLIENT_HOST, VM).await?;
     println!("  the VNC client is connected and has {} tiles", viewer.tiles);
@@ -114,12 +114,12 @@ async fn define(stage: &Stage) -> Result<Guest> {
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{DISK}");
     let variables = format!("/dev/disk/by-id/virtio-{VARIABLES}");
     let words = ["vm", "create", VM, "--vcpus", "1", "--memory", "512MiB", "--disk", &disk];
-    let more = ["--uefi-variables", &variables, "--tpm", "--host-name", VM, "--user-data", "/tmp/user-data"];
+    let more = ["--uefi-variables", &variables, "--tpm", "--hostname", VM, "--user-data", "/tmp/user-data"];
     stage.quorate(CLIENT_HOST, &[&words[..], &more].concat()).await?;
     Guest::defined(stage, CLIENT_HOST, VM).await
 }
 
 /// Hashes a screenshot. Equal pixels give equal PNG bytes.
 async fn screenshot(stage: &Stage) -> Result<String> {
-    stage.sh(CLIENT_HOST, &format!("quorate vm screen {VM} --picture /tmp/{VM}.png && sha256sum </tmp/{VM}.png")).await
+    stage.sh(CLIENT_HOST, &format!("quorate vm vnc {VM} --screenshot /tmp/{VM}.png && sha256sum </tmp/{VM}.png")).await
 }

@@ -413,8 +413,8 @@ impl Stage {
             return Ok(Vec::new());
         }
         let first = HostId(1);
-        let init: &[&str] = if self.has_network.get() { &["init"] } else { &["init", "--no-network"] };
-        self.quorate(first, init).await?;
+        let network: &[&str] = if self.has_network.get() { &[] } else { &["--no-network"] };
+        self.quorate(first, &[&["init", "--no-wait"][..], network].concat()).await?;
         let mut took = Vec::new();
         for host in self.hosts().skip(1) {
             let token = self.new_token(first).await?;
@@ -428,7 +428,7 @@ impl Stage {
     /// Returns the duration in seconds.
     pub async fn join(&self, host: HostId, token: &str) -> Result<f64> {
         let begun = Instant::now();
-        let joined = self.try_quorate(host, &["join", token]).await?;
+        let joined = self.try_quorate(host, &["join", token, "--no-wait"]).await?;
         // On a slow machine the CLI times out while the join continues.
         if joined.stderr.contains("the request timed out") {
             let is_member = async || Ok(self.query(host, &["host", "list"]).await.ok().map(drop));

@@ -74,11 +74,11 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     tokio::time::sleep(QUIET_DURATION).await;
     ensure!(kept.epoch(stage, via).await? == epoch, "{} has another permit", kept.name);
     let status = stage.quorate(via, &["status"]).await?;
-    ensure!(status.contains("quorate fencing arm"), "`quorate status` does not suggest arming fencing");
+    ensure!(status.contains("quorate site fencing arm"), "`quorate status` does not suggest arming fencing");
     stage.quorate(via, &["fencing", "arm"]).await?;
     let status = stage.quorate(via, &["status"]).await?;
     ensure!(status.contains("its watchdog is suspended"), "lease expiry fences a host whose watchdog is suspended");
-    stage.quorate(via, &["host", "fence", &waits.to_string(), "--is-off"]).await?;
+    stage.quorate(via, &["host", "fence", &waits.to_string(), "--confirm-off"]).await?;
     let placed_s = placed_elsewhere(stage, via, kept, waits).await?;
     table.seconds("armed again and confirmed off: the guest of the lost host is started elsewhere after", placed_s);
     table.print();

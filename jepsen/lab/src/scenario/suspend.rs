@@ -65,7 +65,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("a power-off discards the saved memory");
     stage.quorate(CLIENT_HOST, &["vm", "suspend", &guest.name, "--wait"]).await?;
-    stage.quorate(CLIENT_HOST, &["vm", "stop", &guest.name, "--power-off"]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "stop", &guest.name, "--power-off", "--no-wait"]).await?;
     guest.reaches(stage, CLIENT_HOST, "Down", TIMEOUT).await?;
     stage.until("its file is gone", TIMEOUT, cleared).await?;
     let since_ns = stage.now_ns();

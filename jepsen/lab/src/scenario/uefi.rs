@@ -48,7 +48,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let guest = define(stage).await?;
     stage.log_step("a guest writes variables continuously");
     let begun_ns = stage.now_ns();
-    stage.quorate(CLIENT_HOST, &["vm", "start", &guest.name, "--host", &HOMES[0].to_string()]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "start", &guest.name, "--host", &HOMES[0].to_string(), "--no-wait"]).await?;
     stage.wait_for_console(HOMES[0], "variables: 20", begun_ns, BOOT_LIMIT).await?;
 
     stage.log_step("sample the variables during migrations");
@@ -81,7 +81,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     // No watchdog resets an emulated host, so confirm manually that it is off.
     stage
         .until("the host is fenced", BOOT_LIMIT, async || {
-            let result = stage.quorate(CLIENT_HOST, &["host", "fence", &lost.to_string(), "--is-off"]).await;
+            let result = stage.quorate(CLIENT_HOST, &["host", "fence", &lost.to_string(), "--confirm-off"]).await;
             Ok(result.is_ok().then_some(()))
         })
         .await?;
@@ -106,7 +106,7 @@ async fn define(stage: &Stage) -> Result<Guest> {
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{ROOT_DISK}");
     let variables = format!("/dev/disk/by-id/virtio-{VARIABLES}");
     let words = ["vm", "create", "web1", "--vcpus", "1", "--memory", "256MiB", "--disk", &disk];
-    let more = ["--uefi-variables", &variables, "--host-name", "web1", "--user-data", "/tmp/user-data", "--ha"];
+    let more = ["--uefi-variables", &variables, "--hostname", "web1", "--user-data", "/tmp/user-data", "--ha"];
     stage.quorate(CLIENT_HOST, &[&words[..], &more].concat()).await?;
     Guest::defined(stage, CLIENT_HOST, "web1").await
 }

@@ -59,7 +59,7 @@ impl VncProxy {
         // No window opens where `remote-viewer` is installed.
         let mut screen = Command::from(net::inside(&config.netns, "env"));
         screen.args(["PATH=/nonexistent", &quorate, "--server", &server, "--ca"]).arg(&authority);
-        screen.arg("--token-file").arg(&token).args(["vm", "screen", vm]).kill_on_drop(true);
+        screen.arg("--token-file").arg(&token).args(["vm", "vnc", vm]).kill_on_drop(true);
         let mut screen = screen.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().context("start quorate")?;
         let mut stderr_lines = BufReader::new(screen.stderr.take().context("no pipe")?).lines();
         let port = loop {

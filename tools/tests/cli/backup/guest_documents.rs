@@ -90,7 +90,7 @@ fn no_viewer_and_no_file_has_user_data_or_an_unattend_file() {
         assert!(!response.contains(MARKER) && !response.contains("!sealed:"), "{path}: {response}");
         assert!(response.contains(MASK) || !with_documents.contains(path), "{path}: {response}");
     }
-    let changes = host.ok(&format!("{viewer} -o json diff {before}"));
+    let changes = host.ok(&format!("{viewer} -o json site diff {before}"));
     assert!(changes.contains("heir") && !changes.contains(MARKER), "{changes}");
 
     // A client may send back what a list shows, but has no use for a ciphertext.

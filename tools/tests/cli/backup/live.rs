@@ -137,7 +137,7 @@ fn with_kvm_with_fuse_a_live_overwrite_from_a_damaged_backup_keeps_the_old_disks
     let mut host = site_with_web(&dir, "");
     dir.sh("head -c 8M /dev/urandom >data.raw");
     host.ok("disk upload data.raw --name data");
-    host.ok("vm hotplug web --disk id=data,path=disk:data");
+    host.ok("vm hotplug web --disk id=data,path=disk:data --no-wait");
     back_up(&host, "web");
     let checksums = |host: &Host| {
         ["root", "data"].map(|disk| {

@@ -204,6 +204,6 @@ fn the_advice_for_a_lost_excluded_disk_works() {
     back_up(&host, "web");
     lose_domain(&host);
     host.rejects("backup restore-lost web", "`quorate vm hotunplug web tmp`");
-    host.when_idle("vm hotunplug web tmp");
+    host.when_idle("vm hotunplug web tmp --no-wait");
     assert!(!host.ok("backup status").contains("restore-lost"));
 }

@@ -38,7 +38,7 @@ pub fn restored_by(dir: &TestDir, name: &str, command: &str) -> (Host, String) {
         output.status.success()
     });
     host.rejects(&line, "has the state of a site");
-    host.ok(&format!("store check --data-dir ~/{name}/data"));
+    host.ok(&format!("host store check --data-dir ~/{name}/data"));
     host.restart();
     until("the host is up", || host.json(&format!("host show {name}"))["item"]["status"] == "Up");
     (host, stderr)
@@ -102,7 +102,7 @@ fn with_restic_a_destroyed_site_returns_with_its_vms_users_and_secrets() {
 
 /// The seq and the digest of the state, as the running site has them.
 fn position(host: &Host) -> (Value, Value) {
-    let mut own = host.json("state digest")["hosts"][0]["digest"].take();
+    let mut own = host.json("site state digest")["hosts"][0]["digest"].take();
     (own["seq"].take(), own["digest"].take())
 }
 

@@ -15,7 +15,7 @@ fn sites(dir: &TestDir) -> [Host; 2] {
 }
 
 fn status(site: &Host) -> Value {
-    site.json("standby status")["items"][0].take()
+    site.json("standby list")["items"][0].take()
 }
 
 /// `standby enable` returns before the claim is in the repository, and `standby add` fails without it.
@@ -246,7 +246,7 @@ fn with_kvm_a_planned_failover_loses_nothing_and_an_unplanned_one_only_what_it_h
     // The old site boots while it cannot read the claims.
     dir.sh("cat /proc/sys/kernel/random/uuid >b/boot_id; rm -r b/run/*");
     b.restart();
-    until("the VM waits on b", || b.ok("why db").contains("failover claims"));
+    until("the VM waits on b", || b.ok("vm why db").contains("failover claims"));
     b.kill();
     dir.sh("mv unmounted vault");
     wait_for_claim(&a);

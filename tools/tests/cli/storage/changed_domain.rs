@@ -155,7 +155,7 @@ fn a_restored_state_directory_does_not_use_a_domain_that_is_ahead_of_it() {
     }
     host.kill();
     dir.sh("rm -r first/data; mv backup first/data");
-    until("the directory is adopted", || host.try_to("store adopt --data-dir ~/first/data").is_ok());
+    until("the directory is adopted", || host.try_to("host store adopt --data-dir ~/first/data").is_ok());
     for _ in 0..2 {
         host.restart();
         until("the alarm is raised", || host.ok("status").matches("newer than this site's log").count() == 2);

@@ -22,7 +22,9 @@ fn with_kvm_a_new_site_has_all_that_was_on_the_domains_of_the_old() {
     let inventory = |host: &crate::site::Host| {
         let vm = host.json("vm show web")["item"].take();
         let [disks, templates] = ["disk list", "template list"].map(|line| host.json(line)["items"].take());
-        [vm["id"].clone(), vm["spec"].clone(), disks, templates, host.json("snapshot list web")["item"].take()]
+        let listed = host.json("snapshot list web");
+        let [snapshots, schedule] = ["items", "schedule"].map(|key| listed[key].clone());
+        [vm["id"].clone(), vm["spec"].clone(), disks, templates, snapshots, schedule]
     };
     let before = inventory(&old);
     until("the domain metadata is current", || {

@@ -18,12 +18,12 @@ fn start_on(host: &Host, name: &str) {
 /// n2 is in maintenance meanwhile, so that the vote stays on n1.
 fn move_spm_to_n2(n1: &Host) {
     n1.ok("host set n1 --spm-priority=-1");
-    n1.ok("host maintenance n2");
-    n1.ok("host maintenance n1");
-    until("n1 has released the SPM role", || !n1.ok("spm").contains("n1"));
-    n1.ok("host activate n1");
-    n1.ok("host activate n2");
-    until("n2 is the SPM", || n1.ok("spm").contains("n2"));
+    n1.ok("host maintenance n2 --no-wait");
+    n1.ok("host maintenance n1 --no-wait");
+    until("n1 has released the SPM role", || !n1.ok("storage spm").contains("n1"));
+    n1.ok("host activate n1 --no-wait");
+    n1.ok("host activate n2 --no-wait");
+    until("n2 is the SPM", || n1.ok("storage spm").contains("n2"));
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn with_kvm_a_guest_whose_host_is_declared_off_does_not_start_before_an_spm_revo
     assert!(kill_vmm(&dir, "n2"));
     until("it is fenced", || leader.try_to("host fence n2 --confirm-off").is_ok());
 
-    leader.ok("vm start web");
+    leader.ok("vm start web --no-wait");
     until("the start is deferred", || dir.sh("cat n1/log").contains("not started until an SPM has revoked"));
     let status = leader.try_to("status").unwrap_or_else(|output| output);
     assert!(status.contains("VM web starts once an SPM has revoked"), "{status}");

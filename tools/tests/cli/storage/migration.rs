@@ -32,7 +32,7 @@ pub(super) fn settle(leader: &Host) -> usize {
     until("the guest is up, and its storage is idle", || {
         vm = leader.json("vm show web")["item"].take();
         if vm["status"] == "Down" {
-            let _ = leader.try_to("vm start web");
+            let _ = leader.try_to("vm start web --no-wait");
         }
         vm["status"] == "Up" && vm["migration"].is_null() && leader.json("job list")["items"] == serde_json::json!([])
     });
@@ -47,8 +47,9 @@ fn with_kvm_with_tmpfs_no_block_is_wrong_after_migrations_with_local_disks_and_k
     let (leader, mut hosts) = three_hosts(&dir);
     let original = std::fs::read(dir.path("writer.raw")).unwrap();
     // The limit makes the copy last long enough for kills to hit it.
-    hosts[0]
-        .ok(&format!("vm create web --image writer.raw --storage one {GUEST} --migrate-bandwidth 12 --start --wait"));
+    hosts[0].ok(&format!(
+        "vm create web --image writer.raw --storage one {GUEST} --migrate-bandwidth 12MiB/s --start --wait"
+    ));
     let mut written = last(&wait_for_progress(&leader, "web", "web-root"));
     leader.ok("snapshot create web kept");
     let kept = leader.content("web-root --snapshot kept");
@@ -61,7 +62,7 @@ fn with_kvm_with_tmpfs_no_block_is_wrong_after_migrations_with_local_disks_and_k
             duration = began.elapsed();
             assert_eq!(settle(&leader), target);
         } else {
-            leader.when_idle("vm migrate web");
+            leader.when_idle("vm migrate web --no-wait");
             // Not a wait for anything: it spreads the kills over the phases of a migration.
             std::thread::sleep(duration.mul_f64(random.random()));
             victim = ["source hostd", "target hostd", "source vmm", "target vmm"][number as usize / 2 % 4];
@@ -113,14 +114,14 @@ fn with_kvm_with_tmpfs_a_raw_disk_migrates_and_a_rejected_or_cancelled_migration
     leader.ok("vm change web --cdrom none");
     until("the drive is empty", || leader.try_to("--dry-run vm migrate web").is_ok());
 
-    leader.ok("vm change web --migrate-bandwidth 1");
-    let job = leader.json("vm migrate web")["seq"].clone();
+    leader.ok("vm change web --migrate-bandwidth 1MiB/s");
+    let job = leader.json("vm migrate web --no-wait")["seq"].clone();
     until("the copy has begun", || !dir.sh("find two -path '*/vol/*' -size +0").is_empty());
     leader.ok(&format!("job cancel {job}"));
     assert_eq!(settle(&leader), 0);
     until("the copy is deleted", || dir.sh("find two -path '*/vol/*' || true").is_empty());
 
-    leader.ok("vm change web --migrate-bandwidth 1000");
+    leader.ok("vm change web --migrate-bandwidth 1000MiB/s");
     leader.when_idle("vm migrate web --wait");
     assert_eq!(settle(&leader), 1);
     assert_eq!(dir.sh("du -m two/quorate/*/vol/* | cut -f1 | grep -c '^1[67]$'"), "1", "it is still preallocated");

@@ -127,7 +127,7 @@ fn with_tmpfs_with_kvm_a_guest_that_is_paused_for_space_resumes_after_a_move() {
     // The start must not wait for metadata that a full domain cannot take. The guest writes 4 MiB.
     until("the staged upload is deleted", || dir.sh("ls one/quorate/*/vol | wc -l") == "1");
     dir.sh("cat /dev/zero >one/filler || truncate -s -1M one/filler");
-    host.ok("vm start db");
+    host.ok("vm start db --no-wait");
     until("the guest is paused", || host.json("vm show db")["item"]["observed"] == "paused_io");
     host.when_idle("disk move db-root large");
     until("the guest resumes", || host.json("vm show db")["item"]["observed"] == "up");

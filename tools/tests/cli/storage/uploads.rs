@@ -157,8 +157,8 @@ fn start_and_why_name_the_unfinished_upload_that_a_vm_waits_for() {
         "VM web cannot start until job {job} (upload root) ends: waiting for the rest of the file; run `quorate disk \
          upload FILE --name root`"
     );
-    until("the upload waits for its file", || host.ok("why web").contains(&expected));
-    for printed in [host.warnings("vm start web"), host.warnings("vm show web"), host.ok("why web")] {
+    until("the upload waits for its file", || host.ok("vm why web").contains(&expected));
+    for printed in [host.warnings("vm start web --no-wait"), host.warnings("vm show web"), host.ok("vm why web")] {
         assert!(printed.contains(&expected), "{printed}");
         assert!(!printed.contains("unrelated") && !printed.contains("start it with"), "{printed}");
     }

@@ -23,7 +23,7 @@ pub async fn run(stage: &Stage) -> Result<()> {
     ensure!(runs(lost).await?, "the guest exited before {lost} was fenced");
     spm::fence(stage, lost).await?;
     let began = Instant::now();
-    stage.quorate(SERVER, &["vm", "start", "split", "--host", &successor.to_string()]).await?;
+    stage.quorate(SERVER, &["vm", "start", "split", "--host", &successor.to_string(), "--no-wait"]).await?;
     stage.until("it is killed", Duration::from_secs(60), async || Ok((!runs(lost).await?).then_some(()))).await?;
     ensure!(!runs(successor).await?, "the guest may have run on {lost} and {successor} at once");
     println!(

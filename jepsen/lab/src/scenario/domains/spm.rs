@@ -64,7 +64,7 @@ pub async fn fence(stage: &Stage, host: HostId) -> Result<()> {
 
 /// Confirms on `via` that `host` is off.
 pub async fn fence_from(stage: &Stage, via: HostId, host: HostId) -> Result<()> {
-    let fence = format!("quorate host fence {host} --is-off");
+    let fence = format!("quorate host fence {host} --confirm-off");
     stage.until("it is fenced", TIMEOUT, async || stage.sh(via, &fence).await.map(|_| Some(()))).await
 }
 

@@ -16,7 +16,7 @@ pub async fn run(stage: &Stage) -> Result<()> {
 
 async fn change_network(stage: &Stage) -> Result<()> {
     let name = VICTIM_HOST.to_string();
-    let has_no_role = async || Ok((!stage.sh(ADMIN_HOST, "quorate spm").await?.contains(&name)).then_some(()));
+    let has_no_role = async || Ok((!stage.sh(ADMIN_HOST, "quorate storage spm").await?.contains(&name)).then_some(()));
     stage.until(&format!("{name} is not the SPM"), WAIT_TIMEOUT, has_no_role).await?;
     let nics = stage.sh(VICTIM_HOST, "cd /sys/class/net && echo en*").await?;
     let (first, second) = nics.trim().split_once(' ').with_context(|| format!("{name} has only the NIC {nics}"))?;

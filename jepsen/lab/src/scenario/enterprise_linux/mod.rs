@@ -161,7 +161,7 @@ async fn in_maintenance(stage: &Stage, host: HostId, work: impl Future<Output = 
         work.await
     }
     .await;
-    let activated = shell(stage, ADMIN_HOST, &format!("quorate host activate {host}")).await;
+    let activated = shell(stage, ADMIN_HOST, &format!("quorate host activate {host} --no-wait")).await;
     result.and(activated)?;
     wait_until_up(stage, host).await
 }

@@ -86,7 +86,7 @@ async fn create(stage: &Stage, image_bytes: u64) -> Result<Guest> {
     typed(stage, &format!("quorate storage create data --nfs {}:/srv/vms", NFS_SERVER.address())).await?;
     // UEFI occasionally crashes the emulator, and less memory shortens the migrations.
     let options = "--storage data --firmware bios --vcpus 1 --memory 320MiB";
-    typed(stage, &format!("quorate vm create {VM} --image {IMAGE} {options} --start")).await?;
+    typed(stage, &format!("quorate vm create {VM} --image {IMAGE} {options} --start --no-wait")).await?;
     let log_in = async || {
         tokio::time::sleep(LOGIN_INTERVAL).await;
         typed(stage, &ssh("true")).await.map(Some)
@@ -125,7 +125,7 @@ async fn download_across_migrations(stage: &Stage, guest: &Guest, runs: u32, tab
     stage.log_step("free the guest's caches, and allow slow migrations");
     let free = "sync; echo 3 >/proc/sys/vm/drop_caches; echo 1 >/proc/sys/vm/compact_memory";
     typed(stage, &ssh(&format!("cloud-init status --wait; sudo sh -c \"{free}\""))).await?;
-    typed(stage, &format!("quorate vm set {VM} --migrate-downtime 3000 --migrate-timeout 3000")).await?;
+    typed(stage, &format!("quorate vm set {VM} --migrate-downtime 3000ms --migrate-timeout 3000s")).await?;
 
     stage.log_step("curl starts a download, in an SSH session that has to last as long");
     let server = Server::listen(stage)?;

@@ -144,7 +144,7 @@ async fn start_with(
     let mut create = [&["vm", "create", name, "--vcpus", "1"], options].concat();
     create.extend(["--kernel", kernel, "--initrd", initrd, "--cmdline", &command_line]);
     stage.quorate(CLIENT_HOST, &create).await?;
-    stage.quorate(CLIENT_HOST, &["vm", "start", name, "--host", &host.to_string()]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "start", name, "--host", &host.to_string(), "--no-wait"]).await?;
     let vm = Guest::defined(stage, CLIENT_HOST, name).await?;
     Ok(NetworkGuest { vm, first_host: host, ip: listed_address(stage, name).await? })
 }

@@ -154,7 +154,7 @@ async fn start(stage: &Stage, name: &str, host: HostId) -> Result<NetworkGuest> 
     let mut create = vec!["vm", "create", name, "--vcpus", "1", "--memory", "192MiB", "--nic", "id=net0,network=lan20"];
     create.extend(["--kernel", KERNEL, "--initrd", AGENT_INITRD, "--cmdline", &command_line]);
     stage.quorate(CLIENT_HOST, &create).await?;
-    stage.quorate(CLIENT_HOST, &["vm", "start", name, "--host", &host.to_string()]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "start", name, "--host", &host.to_string(), "--no-wait"]).await?;
     Ok(NetworkGuest { vm: Guest::defined(stage, CLIENT_HOST, name).await?, first_host: host, ip })
 }
 

@@ -60,7 +60,7 @@ fn disk(export: &str) -> String {
 
 async fn check(stage: &Stage, guest: &Guest, table: &mut Table) -> Result<()> {
     let capture = Capture::start(&LabState::load(&stage.dir)?.context("the lab is not running")?.config.netns)?;
-    stage.quorate(SOURCE, &["vm", "start", VM, "--host", &SOURCE.to_string()]).await?;
+    stage.quorate(SOURCE, &["vm", "start", VM, "--host", &SOURCE.to_string(), "--no-wait"]).await?;
     expect_two(&wait_for_line(stage, guest, SOURCE, "probe: ready ").await?, &["disk_queues", "rx", "tx"])?;
     table.row("queues per disk, NIC queue pairs", "2, 2", "2, 2");
     table.row("ping with receive offloads off and on", "yes", "yes");
@@ -97,7 +97,7 @@ async fn check(stage: &Stage, guest: &Guest, table: &mut Table) -> Result<()> {
 }
 
 async fn plug_and_verify(stage: &Stage, guest: &Guest, host: HostId, export: &str) -> Result<()> {
-    stage.quorate(SOURCE, &["vm", "plug", VM, "--disk", &disk(export), "--wait"]).await?;
+    stage.quorate(SOURCE, &["vm", "hotplug", VM, "--disk", &disk(export), "--wait"]).await?;
     expect_two(&wait_for_line(stage, guest, host, &format!("probe: verified {export} ")).await?, &["disk_queues"])
 }
 

@@ -119,7 +119,7 @@ impl World {
             self.run(&format!("vm create {vm} {GUEST} --size 1MiB --storage one"));
         }
         self.run(&format!("snapshot create {owner} before"));
-        self.run(&format!("vm plug {owner} --disk id=data,path=~/{file}"));
+        self.run(&format!("vm hotplug {owner} --disk id=data,path=~/{file} --no-wait"));
         self.run(&format!("disk adopt {owner} --storage two"));
         self.dir.sh(&format!("rm {file}"));
         let by_detach = self.random.random();

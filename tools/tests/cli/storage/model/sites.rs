@@ -77,7 +77,7 @@ impl World {
         DOMAINS.iter().for_each(|domain| drop(self.run(&format!("storage activate {domain}"))));
     }
 
-    /// The site continues from an old copy of its log, with or without `recover`, and imports its domains again.
+    /// The site continues from an old copy of its log, with or without `site recover`, and imports its domains again.
     pub(super) fn lose_log(&mut self) {
         self.limit_disks();
         self.stop_guest();
@@ -94,7 +94,7 @@ impl World {
         self.sites[0].restore_state(&copy);
         println!("the state directory is restored");
         if self.random.random() {
-            println!("quorate recover");
+            println!("quorate site recover");
             self.sites[0].recover();
         } else {
             self.sites[0].restart();

@@ -35,7 +35,7 @@ pub async fn run(
     table.row("  after the master's power-off", responder, &backup.vm.name);
 
     stage.log_step("the master returns, and preempts the backup");
-    quorate(stage, &format!("vm start {} --host {}", master.vm.name, master.first_host)).await?;
+    quorate(stage, &format!("vm start {} --host {} --no-wait", master.vm.name, master.first_host)).await?;
     check_lease(stage, master, &mut Table::default()).await?;
     serve_hostname(stage, master).await?;
     start(stage, master, MASTER_PRIORITY, address).await?;

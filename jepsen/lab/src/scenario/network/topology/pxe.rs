@@ -36,7 +36,7 @@ pub async fn start(stage: &Stage, server: &NetworkGuest) -> Result<Installation>
     stage.sh(HOST, &format!("mkdir -p $(dirname {DISK}) && truncate -s 128M {DISK}")).await?;
     quorate(stage, &format!("vm create {VM} --firmware bios --memory 256MiB --disk id=root,path={DISK}")).await?;
     let started_ns = stage.now_ns();
-    quorate(stage, &format!("vm start {VM} --host {HOST}")).await?;
+    quorate(stage, &format!("vm start {VM} --host {HOST} --no-wait")).await?;
     Ok(Installation { started_ns })
 }
 

@@ -43,7 +43,7 @@ pub async fn run(
     copy_traffic(stage, target.first_host, peer.first_host, host).await?;
     let fence = async || quorate(stage, &format!("host fence {host} --confirm-off")).await.map(Some);
     stage.until(&format!("{host} is fenced"), TIMEOUT, fence).await?;
-    quorate(stage, &format!("host maintenance {host}")).await?;
+    quorate(stage, &format!("host maintenance {host} --no-wait")).await?;
     let member = observe(stage, host, target, peer).await?;
     ensure!(member.delivered > 0 && member.decrypted > 0, "{host} is excluded before its removal: {member:?}");
 
