@@ -49,12 +49,13 @@ ovirt_clients() {
 from_conda_or_cargo() { from_conda "$@" || from_cargo "$@"; }
 from_conda_or_debian() { from_conda "$@" || from_debian "$@"; }
 
+# cargo-deny and lychee are the latest on conda-forge. Compiling a later one would add minutes to each run of CI.
 need_cargo_deny() { install_once cargo-deny 0.19.0 from_conda_or_cargo; }
 need_cargo_semver_checks() { install_once cargo-semver-checks 0.52.0 from_cargo; }
 need_lychee() { install_once lychee 0.23.0 from_conda_or_cargo; }
 need_mypy() { install_once mypy 2.5.0 from_pypi; }
 need_openapi_spec_validator() { install_once openapi-spec-validator 0.9.0 from_pypi; }
 need_ovirt_clients() { install_once ovirt-clients 4.6.3 ovirt_clients ovirt-img; }
-need_ruff() { install_once ruff 0.17.8 from_pypi; }
+need_ruff() { install_once ruff 0.17.9 from_pypi; }
 need_seaweedfs() { install_once seaweedfs 4.18 from_conda weed; }
 need_shellcheck() { install_once shellcheck 0.11.0 from_conda_or_debian; }

@@ -13,7 +13,7 @@ const HASH_SHOWN: usize = 12;
 
 /// Formats a time in the local time zone.
 pub fn moment(at: Timestamp) -> String {
-    at.to_zoned(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string()
+    at.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
 /// Replaces control characters, so that user input prints on one line.

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jiff::Timestamp;
+use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{IndexFile, IndexPack};
 use rustic_core::{FileType, Id, RepairIndexOptions};
 

@@ -43,6 +43,7 @@ mod repository;
 mod reserve;
 mod restore;
 mod retention;
+mod rustic_time;
 mod site;
 mod store;
 mod suspects;

@@ -77,7 +77,10 @@ pub(crate) fn run(repository: &Repository, periods: Periods) -> Result<Response>
 /// Returns the size of the removed packs. With a limit of 0, it uses the reserve.
 fn prune(repository: &Repository, periods: Periods, repack_limit_bytes: u64) -> Result<u64> {
     let mut options = PruneOptions::default();
-    let span = |period: SignedDuration| period.try_into().map_err(|_| Error::invalid("a prune period is out of range"));
+    let span = |period: SignedDuration| {
+        let period = rustic_core::jiff::SignedDuration::new(period.as_secs(), period.subsec_nanos());
+        period.try_into().map_err(|_| Error::invalid("a prune period is out of range"))
+    };
     options.keep_pack = span(periods.keep_pack)?;
     options.max_repack = repack_limit_bytes.to_string().parse::<LimitOption>()?;
     let mut extension = SignedDuration::ZERO;

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
-use jiff::Timestamp;
+use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{BlobType, IndexBlob, IndexPack};
 use rustic_core::{FileType, Id};
 

@@ -8,12 +8,13 @@ use backup_protocol::{
     Provenance, Retention, SALVAGE_KEY,
 };
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use rustic_core::Id;
+use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
 use serde::Deserialize;
 
 use crate::catalog::Backup;
+use crate::rustic_time::to_rustic;
 
 /// The key in [`Manifest::definition`] with [`LedgerEntry::original`].
 pub(crate) const ORIGINAL_KEY: &str = "original_backup";
@@ -53,7 +54,7 @@ pub(crate) fn new_snapshot(manifest: &Manifest, time: Timestamp, mtime: Timestam
         }
     }
     let mut snapshot = SnapshotFile {
-        time: time.to_zoned(TimeZone::UTC),
+        time: to_rustic(time).to_zoned(TimeZone::UTC),
         hostname: label.vm_name.clone(),
         program_version: concat!("quorate ", env!("CARGO_PKG_VERSION")).into(),
         ..SnapshotFile::default()

@@ -12,6 +12,7 @@ use rustic_core::repofile::{BlobType, Node, Tree};
 use crate::blobs::{BlobKey, BlobReader};
 use crate::error::{Error, Result};
 use crate::layout::{self, CHUNK_BYTES, MAX_MANIFEST_BYTES, ManifestFile, PARTS_PER_GROUP};
+use crate::rustic_time::from_rustic;
 use crate::store::checksum;
 
 pub(crate) struct BackupTree {
@@ -174,7 +175,7 @@ impl Group {
             offset: layout::part_offset(number) + start,
             size_bytes: CHUNK_BYTES.min(size_bytes - start),
         });
-        Ok(Part { number, mtime: node.meta.mtime, chunks: chunks.collect() })
+        Ok(Part { number, mtime: node.meta.mtime.map(from_rustic), chunks: chunks.collect() })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::civil::{DateTime, Time};
-use jiff::{Span, SpanRelativeTo, Timestamp, Zoned};
+use jiff::{Span, SpanRelativeTo, Timestamp, ZonedDateTime};
 
 /// `90s`, `3h`, `1d 12h`. A day has 24 hours here.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
@@ -19,8 +19,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// Parses a time, or a duration that means that long ago. The zone defaults to the local one, and the date to today.
 pub fn moment(text: &str) -> Result<Timestamp, String> {
     let text = text.trim();
-    let now = Zoned::now();
-    let here = |time: DateTime| time.to_zoned(now.time_zone().clone()).ok().map(|time| time.timestamp());
+    let now = ZonedDateTime::now();
+    let here = |time: DateTime| time.to_zoned_datetime(now.time_zone().clone()).ok().map(|time| time.timestamp());
     let ago = || parse_duration(text).ok().and_then(|ago| now.timestamp().checked_sub(ago).ok());
     let on_a_date = || text.parse::<DateTime>().ok().and_then(here);
     let today = || text.parse::<Time>().ok().and_then(|time| here(now.date().to_datetime(time)));

@@ -296,7 +296,7 @@ impl PeerClients {
     fn builder(&self, fold: &Fold, host: HostId) -> Result<reqwest::ClientBuilder, Problem> {
         let (address, tls) = self.endpoint(fold, host)?;
         Ok(reqwest::Client::builder()
-            .use_preconfigured_tls(tls)
+            .tls_backend_preconfigured(tls)
             .http1_only()
             .no_proxy()
             // A witness could redirect a request to another host, which would trust this host's certificate.

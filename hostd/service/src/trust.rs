@@ -31,7 +31,7 @@ pub fn tls(ca: &str) -> Result<ClientConfig, String> {
 
 /// An HTTPS client that does not follow redirects.
 pub fn https(tls: ClientConfig) -> Result<reqwest::Client, String> {
-    let builder = reqwest::Client::builder().use_preconfigured_tls(tls).timeout(REQUEST_TIMEOUT);
+    let builder = reqwest::Client::builder().tls_backend_preconfigured(tls).timeout(REQUEST_TIMEOUT);
     builder.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| error.to_string())
 }
 

@@ -141,7 +141,7 @@ fn client(
 ) -> Result<reqwest::Client, BootstrapError> {
     let tls = pin::client_config(token.site, token.ca, calendar, clock.clone()).map_err(PkiError::Tls)?;
     reqwest::Client::builder()
-        .use_preconfigured_tls(tls)
+        .tls_backend_preconfigured(tls)
         .http1_only()
         .no_proxy()
         .connect_timeout(CONNECT_TIMEOUT)

@@ -161,9 +161,8 @@ impl Quorate {
         let token = first.token_create(&request).await?.token.expose().to_owned();
         std::fs::write(dir.join("token"), &token)?;
         let ca = std::fs::read(dir.join("host1/data/identity/ca.pem")).context("read the CA")?;
-        let builder = reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy();
-        let http =
-            builder.timeout(Duration::from_secs(10)).add_root_certificate(Certificate::from_pem(&ca)?).build()?;
+        let builder = reqwest::Client::builder().no_proxy();
+        let http = builder.timeout(Duration::from_secs(10)).tls_certs_only([Certificate::from_pem(&ca)?]).build()?;
         let (connections, authorization) = (Connections::new(url, &ca)?, format!("Bearer {token}").parse()?);
         let (dir, settings) = (dir.to_owned(), settings.to_owned());
         Ok(Quorate { members, dir, http, connections, authorization, token, settings })
@@ -211,8 +210,8 @@ impl Quorate {
     /// An HTTP client, a token and the members' URLs, for an independent client.
     pub fn client_settings(&self) -> anyhow::Result<(reqwest::Client, String, Vec<String>)> {
         let ca = Certificate::from_pem(&std::fs::read(self.dir.join("host1/data/identity/ca.pem"))?)?;
-        let builder = reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy();
-        Ok((builder.add_root_certificate(ca).build()?, self.token.clone(), (0..MEMBERS).map(url).collect()))
+        let builder = reqwest::Client::builder().no_proxy();
+        Ok((builder.tls_certs_only([ca]).build()?, self.token.clone(), (0..MEMBERS).map(url).collect()))
     }
 
     /// Extracts only the payload of each event, as the etcd watchers do.

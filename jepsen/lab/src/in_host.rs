@@ -113,7 +113,7 @@ pub fn probe_api(server: &str, identity: &Path) -> Result<String> {
     pem.extend(read("host.key")?);
     let client = reqwest::Client::builder()
         .identity(reqwest::Identity::from_pem(&pem)?)
-        .danger_accept_invalid_certs(true)
+        .tls_danger_accept_invalid_certs(true)
         .no_proxy()
         .timeout(Duration::from_secs(10))
         .build()?;

@@ -67,7 +67,7 @@ impl Client {
             .with_root_certificates(roots)
             .with_no_client_auth();
         let http = builder
-            .use_preconfigured_tls(tls)
+            .tls_backend_preconfigured(tls)
             .connect_timeout(CONNECT_TIMEOUT)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())

@@ -32,15 +32,32 @@ pub fn site_with_template(dir: &TestDir) -> Host {
 }
 
 #[test]
+fn the_ca_option_replaces_the_authorities_of_the_system() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    let site_ca = "n1/data/identity/ca.pem";
+    dir.sh("openssl req -x509 -newkey ed25519 -nodes -keyout other.key -out other.pem -subj /CN=other 2>&1");
+    let options = token_options(&dir, &host, "viewer", &host.ok("token create --purpose viewer"));
+    let list = |ca: &str| {
+        let mut command = host.command(&format!("{} vm list", options.replace(site_ca, ca)));
+        command.env("SSL_CERT_FILE", dir.path(site_ca)).output().unwrap()
+    };
+    assert!(list(site_ca).status.success());
+    let rejected = list("other.pem");
+    let error = String::from_utf8_lossy(&rejected.stderr);
+    assert!(!rejected.status.success() && error.contains("certificate"), "{error}");
+}
+
+#[test]
 fn a_viewer_sees_no_credential_of_a_fence_device() {
     let dir = TestDir::new();
     let host = dir.site("n1");
     let before = host.json("vm list")["applied_seq"].take();
     // Without an address the agents contact nothing.
-    host.ok("fencing add n1 pdu --agent fence_apc_snmp --option plug=1 --option community=s3cret");
-    host.ok("fencing add n1 bmc --agent fence_ipmilan --option hexadecimal_kg=s3cret");
+    host.ok("fence-device create n1 pdu --agent fence_apc_snmp --option plug=1 --option community=s3cret");
+    host.ok("fence-device create n1 bmc --agent fence_ipmilan --option hexadecimal_kg=s3cret");
     let viewer = token_options(&dir, &host, "viewer", &host.ok("token create --purpose viewer"));
-    for view in ["host show n1", "events", &format!("diff {before}")] {
+    for view in ["host show n1", "events", &format!("site diff {before}")] {
         let shown = host.ok(&format!("{viewer} -o json {view}"));
         assert!(shown.contains("fence_apc_snmp") && shown.contains("fence_ipmilan"), "{view}: {shown}");
         assert!(!shown.contains("s3cret"), "{view}: {shown}");
@@ -170,7 +187,7 @@ fn with_kvm_a_pool_user_holds_a_vm_until_it_is_returned() {
 
     // Only a VM that has run is reset and returned to its pool.
     until("the VM runs", || host.json("vm show lab-1")["item"]["status"] == "Up");
-    host.ok(&format!("{ann} vm stop lab-1 --power-off"));
+    host.ok(&format!("{ann} vm stop lab-1 --power-off --no-wait"));
     until("bob takes the returned VM", || take(&bob).is_ok());
     host.rejects(&format!("{ann} vm stop lab-1"), "lab-1 does not exist; see `quorate vm list`");
     assert_eq!(host.json("role list --vm lab-1")["items"][0]["user"], "bob@local");

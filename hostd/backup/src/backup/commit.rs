@@ -12,6 +12,7 @@ use crate::check::{self, Checker};
 use crate::error::{Error, Result, split_damage};
 use crate::prune::KEEP_DELETE;
 use crate::repository::Repository;
+use crate::rustic_time::from_rustic;
 use crate::store::file_name;
 use crate::{index, repair, suspects};
 
@@ -48,7 +49,9 @@ fn check_stored(repository: &Repository, plan: &Plan, root: Id) -> Result<()> {
         let mut spare = repair::find_spare_packs(repository, drop)?;
         spare.retain_with(&checker.missing);
         let now = Timestamp::now();
-        spare.marked.retain(|pack| pack.time.is_some_and(|marked| now.duration_since(marked) < MAX_MARK_AGE));
+        spare
+            .marked
+            .retain(|pack| pack.time.is_some_and(|marked| now.duration_since(from_rustic(marked)) < MAX_MARK_AGE));
         // An unindexed pack is damaged, or a prune may have marked it at an unknown time.
         spare.unindexed.clear();
         spare.recover(repository, &checker.missing)?;

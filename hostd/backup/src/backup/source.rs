@@ -16,6 +16,7 @@ use super::plan::{PartPlan, Plan};
 use crate::error::{Error, Result, catch_panic};
 use crate::layout::{self, PARTS_PER_GROUP};
 use crate::library::Backend;
+use crate::rustic_time::to_rustic;
 use crate::{BUFFER_ALIGNMENT, DiskSource, Environment};
 
 /// restic stores modes as Go's `os.FileMode`, whose top bit marks a directory.
@@ -135,7 +136,7 @@ pub(super) fn read_part(disk: &ManifestDisk, source: &dyn DiskSource, number: u3
 /// tree even if the index lacks it.
 fn entry(path: PathBuf, mtime: Timestamp, size: u64, content: Option<File>) -> Entry {
     let (kind, mode) = if content.is_some() { (NodeType::File, FILE_MODE) } else { (NodeType::Dir, DIRECTORY_MODE) };
-    let metadata = Metadata { mode: Some(mode), mtime: Some(mtime), size, ..Metadata::default() };
+    let metadata = Metadata { mode: Some(mode), mtime: Some(to_rustic(mtime)), size, ..Metadata::default() };
     let node = Node::new_node(path.file_name().unwrap_or_default(), kind, metadata);
     ReadSourceEntry { path, node, open: content }
 }

@@ -122,7 +122,7 @@ fn a_backup_that_outlives_the_grace_period_is_not_committed() {
     let age_marks = |fixture: &Fixture| {
         let mut file = IndexFile { packs_to_delete: fixture.live_packs(), ..IndexFile::default() };
         let marked = Timestamp::now() - SignedDuration::from_mins(22 * 60 + 30);
-        file.packs_to_delete.iter_mut().for_each(|pack| pack.time = Some(marked));
+        file.packs_to_delete.iter_mut().for_each(|pack| pack.time = Some(crate::rustic_time::to_rustic(marked)));
         fixture.files(FileType::Index).iter().for_each(|path| std::fs::remove_file(path).unwrap());
         let data = fixture.repository.cipher.encrypt(&[&serde_json::to_vec(&file).unwrap()]).unwrap();
         fixture.repository.store.write(FileType::Index, &checksum(&data), vec![data]).unwrap();

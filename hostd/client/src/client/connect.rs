@@ -133,8 +133,7 @@ pub(super) fn servers_with(
         Ok(certificates) if !certificates.is_empty() => certificates,
         _ => return Err(ClientError::NotACertificate { path: ca_file.to_owned() }),
     };
-    let trusted = ca.into_iter().fold(builder().https_only(true), |builder, ca| builder.add_root_certificate(ca));
-    let http = trusted.build().map_err(ClientError::Setup)?;
+    let http = builder().https_only(true).tls_certs_only(ca).build().map_err(ClientError::Setup)?;
     let endpoint = |url: &String| {
         let base = Url::parse(url).ok().filter(|base| base.scheme() == "https" && base.has_host());
         let base = base.ok_or_else(|| ClientError::NotAServer { url: url.clone() })?;
@@ -149,7 +148,8 @@ fn builder() -> reqwest::ClientBuilder {
     // one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder()
-        .tls_built_in_root_certs(false)
+        // Otherwise reqwest loads and trusts the system's authorities.
+        .tls_certs_only([])
         .connect_timeout(CONNECT_TIMEOUT)
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())

@@ -49,9 +49,9 @@ pub async fn run(options: ProbeOptions) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let pem = std::fs::read(&options.ca).context("read the CA")?;
     let token = std::fs::read_to_string(&options.token_file).context("read the token")?;
-    let builder = reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy();
+    let builder = reqwest::Client::builder().no_proxy();
     let shortest = Duration::from_millis(options.attempt_ms);
-    let http = builder.add_root_certificate(Certificate::from_pem(&pem)?).build()?;
+    let http = builder.tls_certs_only([Certificate::from_pem(&pem)?]).build()?;
     // Makes the values unique per process, because a no-op write produces no batch.
     let run = clock::now_ns();
     let tasks = options.servers.into_iter().map(|server| {

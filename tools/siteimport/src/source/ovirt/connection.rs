@@ -66,7 +66,7 @@ fn http_client(ca: Option<&str>) -> Result<reqwest::Client> {
             native.iter().filter_map(|root| Certificate::from_der(root).ok()).collect()
         }
     };
-    let builder = roots.into_iter().fold(reqwest::Client::builder(), reqwest::ClientBuilder::add_root_certificate);
+    let builder = reqwest::Client::builder().tls_certs_only(roots);
     // A redirect could take the password or the session elsewhere.
     let builder = builder.redirect(Policy::none()).https_only(true).connect_timeout(CONNECT_TIMEOUT);
     let built = builder.user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION"))).build();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hostd_api::read::At;
 use hostd_api::spec::VmSpecBody;
 use hostd_client::client::Options;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::civil::{date, time};
 use statemachine::Seq;
 use statemachine::state::{BlockSize, Discard, DiskBus, DiskFormat, OnError};
@@ -68,9 +68,9 @@ fn durations_accept_common_units() {
 fn when_accepts_a_seq_time_or_duration() {
     assert_eq!(parse_when("812"), Ok(At::Seq(Seq(812))));
     assert_eq!(parse_when("2026-12-01T08:30:00Z"), Ok(At::Time("2026-12-01T08:30:00Z".parse().unwrap())));
-    let now = Zoned::now();
+    let now = ZonedDateTime::now();
     let here = |text: &str| match parse_when(text) {
-        Ok(At::Time(time)) => time.to_zoned(now.time_zone().clone()),
+        Ok(At::Time(time)) => time.to_zoned_datetime(now.time_zone().clone()),
         other => panic!("{text}: {other:?}"),
     };
     for text in ["2026-12-01 08:30", "2026-12-01T08:30:00", " 2026-12-01 08:30:00 "] {

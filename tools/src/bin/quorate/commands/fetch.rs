@@ -123,8 +123,9 @@ async fn get(first: &Url, requires_tls: bool) -> Result<reqwest::Response, Strin
 fn client() -> reqwest::Result<reqwest::Client> {
     let roots = rustls_native_certs::load_native_certs().certs;
     let roots = roots.iter().filter_map(|root| Certificate::from_der(root).ok());
-    roots
-        .fold(reqwest::Client::builder(), reqwest::ClientBuilder::add_root_certificate)
+    // reqwest's own verifier fails on a machine without CAs, even for plain http.
+    reqwest::Client::builder()
+        .tls_certs_only(roots)
         .redirect(Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
         .read_timeout(STALL_TIMEOUT)

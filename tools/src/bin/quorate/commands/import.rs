@@ -77,7 +77,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
             new_macs: args.unique,
             version_2: true,
             version_3: true,
-            local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
+            local_time_minutes: jiff::ZonedDateTime::now().offset().seconds() / 60,
             ..vmdef::Options::default()
         },
     };
