@@ -265,7 +265,7 @@ pub struct MetadataArgs {
     tag: Vec<String>,
     /// Reject the deletion of the VM until this is set to false
     ///
-    /// Its disks can still be detached and then deleted.
+    /// Its disks cannot be detached meanwhile.
     #[arg(long)]
     delete_protection: Option<bool>,
 }
