@@ -1,11 +1,12 @@
 //! SHA-512 crypt, the password hash `$6$` that every Linux reads from `/etc/shadow`. cloud-init copies its seed to the
 //! guest's disk, so a plain password would reach every backup and template, and Ignition accepts only hashes.
 
-use ring::digest::{Context, SHA512, digest};
+use ring::digest::{SHA512, digest};
+use sha_crypt::{Params, sha512_crypt};
 
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-/// The default of the format.
-const ROUNDS: usize = 5000;
+/// The default of the format, which a hash without `rounds=` implies.
+const ROUNDS: u32 = 5000;
 const SALT_CHARS: usize = 16;
 
 /// Whether the text is already a hash, which oVirt's clients may send in place of the password.
@@ -25,32 +26,13 @@ fn character(bits: u32) -> char {
     char::from(ALPHABET[bits as usize % ALPHABET.len()])
 }
 
-fn sha512<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
-    let mut context = Context::new(&SHA512);
-    parts.into_iter().for_each(|part| context.update(part));
-    context.finish().as_ref().to_vec()
-}
-
-fn stretched(bytes: &[u8], length: usize) -> Vec<u8> {
-    bytes.iter().copied().cycle().take(length).collect()
-}
-
 /// `salt_text` has at most 16 characters of the alphabet.
+///
+/// The library's own formatter always writes `rounds=`. That would change the seed, which must have the same bytes on
+/// both hosts of a migration.
 pub(crate) fn hash(password: &str, salt_text: &str) -> String {
-    let (key, salt) = (password.as_bytes(), salt_text.as_bytes());
-    let alternate = sha512([key, salt, key]);
-    let filler = stretched(&alternate, key.len());
-    let bits = std::iter::successors(Some(key.len()), |bits| Some(bits >> 1)).take_while(|bits| *bits > 0);
-    let by_length = bits.map(|bits| if bits & 1 == 1 { &alternate[..] } else { key });
-    let mut sum = sha512([key, salt, &filler[..]].into_iter().chain(by_length));
-    let key = stretched(&sha512(std::iter::repeat_n(key, key.len())), key.len());
-    let salt = stretched(&sha512(std::iter::repeat_n(salt, 16 + usize::from(sum[0]))), salt.len());
-    for round in 0..ROUNDS {
-        let (first, last) = if round & 1 == 1 { (&key, &sum) } else { (&sum, &key) };
-        let middle = [(3, &salt), (7, &key)].into_iter().filter(|(period, _)| !round.is_multiple_of(*period));
-        let parts = std::iter::once(first).chain(middle.map(|(_, part)| part)).chain([last]);
-        sum = sha512(parts.map(Vec::as_slice));
-    }
+    let params = Params::new(ROUNDS).expect("the default of the format is valid");
+    let sum = sha512_crypt(password.as_bytes(), salt_text.as_bytes(), params);
     let mut text = format!("$6${salt_text}$");
     for group in 0..21 {
         let mut bytes = [sum[group], sum[group + 21], sum[group + 42]];
