@@ -21,6 +21,7 @@ mod verify;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, PublicKeyData,
@@ -256,7 +257,7 @@ impl ClusterCa {
         let certificate = request.signed_by(&self.issuer).map_err(PkiError::Make)?;
         Ok(IssuedCertificate {
             certificate_pem: certificate.pem(),
-            serial: serial.iter().map(|byte| format!("{byte:02x}")).collect(),
+            serial: HEXLOWER.encode(&serial),
             fingerprint: certificate_fingerprint(certificate.der()),
             not_after_ms: now_ms.saturating_add(HOST_LIFETIME_MS),
         })

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use consensus::pki::identity::write_private;
 use consensus::pki::{ClusterCa, HostKey, Identity, PkiError, certificate_fingerprint};
+use data_encoding::HEXLOWER;
 use hostd_api::Problem;
 use statemachine::command::{Actor, Command, HostCandidate, Request};
 use statemachine::fold::Decision;
@@ -72,7 +73,7 @@ pub fn first_certificate(identity: &Identity) -> Result<Command, BootstrapError>
     let certificate = pem.parse_x509().map_err(|error| unreadable(error.to_string()))?;
     Ok(Command::CertificateIssue {
         host: identity.host(),
-        serial: certificate.raw_serial().iter().map(|byte| format!("{byte:02x}")).collect(),
+        serial: HEXLOWER.encode(certificate.raw_serial()),
         fingerprint: certificate_fingerprint(&pem.contents),
         not_after_ms: identity.not_after_ms()?,
     })

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use data_encoding::HEXLOWER;
 use ring::digest;
 
 use crate::disk_io::ChainReader;
@@ -105,7 +106,7 @@ pub fn of_ranges(
             hasher.update(chunk);
         }
     }
-    Ok(crate::hex(&hasher.finish()))
+    Ok(HEXLOWER.encode(&hasher.finish()))
 }
 
 /// The checksum of ovirt-imageio for the first `length` bytes, in hexadecimal: the digest of the digests of all blocks.
@@ -134,5 +135,5 @@ pub fn of_blocks(
             false => hasher.update(&algorithm.digest(block)),
         }
     }
-    Ok(crate::hex(&hasher.finish()))
+    Ok(HEXLOWER.encode(&hasher.finish()))
 }

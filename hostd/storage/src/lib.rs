@@ -69,7 +69,3 @@ pub mod work;
 pub use self::nfs::mount_repository;
 pub use self::repository::{repository_location, with_repository_settings};
 pub use error::{Error, PathContext, Result};
-
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}

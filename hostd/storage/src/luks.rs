@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use data_encoding::HEXLOWER;
 use statemachine::storage::{DomainId, VolumeId};
 
 use crate::loop_device::LoopDevice;
@@ -79,7 +80,7 @@ impl CryptDevices {
     /// `owner` is a directory of this hostd, so that it never closes the devices of another on the same machine.
     pub(crate) fn of(owner: &Path, domain: DomainId) -> CryptDevices {
         let hash = blake3::hash(&[owner.as_os_str().as_encoded_bytes(), domain.0.as_bytes()].concat());
-        let prefix = format!("quorate_luks_{}_", crate::hex(&hash.as_bytes()[..8]));
+        let prefix = format!("quorate_luks_{}_", HEXLOWER.encode(&hash.as_bytes()[..8]));
         CryptDevices { prefix, last_requested: BTreeMap::new() }
     }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use ring::digest;
 use rustix::fs::{FallocateFlags, fallocate};
 
@@ -92,5 +93,5 @@ pub fn sha256(path: &Path, range: Range<u64>, proceed: &dyn Fn(u64) -> Result) -
         file.read_into(at, &mut buffer[..len])?;
         checksum.update(&buffer[..len]);
     }
-    Ok(crate::hex(checksum.finish().as_ref()))
+    Ok(HEXLOWER.encode(checksum.finish().as_ref()))
 }

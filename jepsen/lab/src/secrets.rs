@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use data_encoding::HEXLOWER;
 use hostd_api::{ApiToken, JoinToken};
 use memchr::memmem;
 
@@ -145,7 +146,7 @@ fn token_needles(of: &str, text: &str) -> Result<Vec<Needle>> {
 }
 
 fn hex(bytes: &[u8]) -> Vec<u8> {
-    bytes.iter().flat_map(|byte| format!("{byte:02x}").into_bytes()).collect()
+    HEXLOWER.encode(bytes).into_bytes()
 }
 
 #[cfg(test)]

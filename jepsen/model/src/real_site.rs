@@ -1,6 +1,7 @@
 //! Runs the generators on the log of real hosts, for `jepsen/site`.
 
 use anyhow::{Context, ensure};
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use statemachine::batch::{MAX_BATCH_LEN, SealedBatch};
 use statemachine::codec::{self, RecordKind};
@@ -45,7 +46,7 @@ pub fn next_commands(world: &World, seed: u64, count: usize, only: &[String]) ->
         let request = random.pick(&choices)?.generate(world, user, random.number())?;
         let Decision::Batch { .. } = world.fold.decide(&request, world.clock_ms) else { return None };
         let (kind, fields) = kinds::split(&request.command);
-        let encoded: String = codec::encode(&request).iter().map(|byte| format!("{byte:02x}")).collect();
+        let encoded = HEXLOWER.encode(&codec::encode(&request));
         let names = names::mentioned_in(state, &fields.to_string());
         Some(json!({"kind": kind, "actor": request.actor, "command": fields, "names": names, "request": encoded}))
     };

@@ -1,3 +1,4 @@
+use data_encoding::HEXLOWER;
 use statemachine::codec;
 use statemachine::command::Request;
 use statemachine::mutant::{SiteMutant, switch_on_site_mutant};
@@ -98,8 +99,8 @@ fn commands_for_a_real_site_are_valid_and_name_no_host_resource() {
     assert_eq!(commands.len(), 200);
     for command in commands {
         let (hex, fields) = (command["request"].as_str().expect("a string"), command["command"].to_string());
-        let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex"));
-        let request: Request = codec::decode(&bytes.collect::<Vec<_>>()).expect("a request");
+        let bytes = HEXLOWER.decode(hex.as_bytes()).expect("hex");
+        let request: Request = codec::decode(&bytes).expect("a request");
         assert!(matches!(site.clone().submit(&request), Ok(Ok(_))), "{fields}");
         assert!(["\"/", "://", "192.0.2.", "br0"].iter().all(|it| !fields.contains(it)), "{fields}");
     }

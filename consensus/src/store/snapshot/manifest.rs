@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::{Deserialize, Serialize};
 use statemachine::Seq;
 use statemachine::batch::Head;
@@ -73,8 +74,8 @@ impl Part {
     /// The part's name in requests to other hosts. It identifies the part fully and can never be a path.
     pub fn name(&self) -> String {
         match self {
-            Part::State(id) => format!("state-{}-{}", id.bytes, hex(&id.hash)),
-            Part::Segment(id) => format!("events-{}-{}-{}-{}", id.first, id.last, id.bytes, hex(&id.hash)),
+            Part::State(id) => format!("state-{}-{}", id.bytes, HEXLOWER.encode(&id.hash)),
+            Part::Segment(id) => format!("events-{}-{}-{}-{}", id.first, id.last, id.bytes, HEXLOWER.encode(&id.hash)),
         }
     }
 
@@ -103,19 +104,8 @@ impl fmt::Display for Part {
     }
 }
 
-pub(super) fn hex(hash: &[u8; 32]) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn unhex(text: &str) -> Option<[u8; 32]> {
-    if text.len() != 64 || !text.is_ascii() {
-        return None;
-    }
-    let mut hash = [0; 32];
-    for (byte, pair) in hash.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
-    Some(hash)
+    HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok()
 }
 
 /// The parts of a snapshot. It contains no local names, so it means the same on every host.

@@ -18,6 +18,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use data_encoding::HEXLOWER;
 use statemachine::codec::CodecError;
 use statemachine::decide::FEATURE_LEVEL;
 use statemachine::digest::Digest;
@@ -25,7 +26,6 @@ use statemachine::{Fold, Seq};
 use thiserror::Error;
 
 pub use self::due::{AppliedSinceSnapshot, Log};
-use self::manifest::hex;
 pub use self::manifest::{MANIFEST_FORMAT, MANIFEST_FORMAT_ENTRIES, Manifest, Part, StateId};
 use self::past::RetainedSnapshots;
 pub use self::receiving::IncomingSnapshot;
@@ -329,10 +329,10 @@ impl Snapshots {
     }
 
     fn part_path(&self, part: &Part) -> PathBuf {
-        self.incoming.join(format!("{}.part", hex(part.hash())))
+        self.incoming.join(format!("{}.part", HEXLOWER.encode(part.hash())))
     }
 
     fn done_path(&self, part: &Part) -> PathBuf {
-        self.incoming.join(format!("{}.done", hex(part.hash())))
+        self.incoming.join(format!("{}.done", HEXLOWER.encode(part.hash())))
     }
 }

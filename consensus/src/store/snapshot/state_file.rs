@@ -10,6 +10,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use statemachine::batch::Head;
@@ -99,7 +100,7 @@ impl Staged {
 }
 
 pub fn state_path(dir: &Path, state: &StateId) -> PathBuf {
-    dir.join(format!("{}{}", super::manifest::hex(&state.hash), super::STATE_SUFFIX))
+    dir.join(format!("{}{}", HEXLOWER.encode(&state.hash), super::STATE_SUFFIX))
 }
 
 struct Writer {

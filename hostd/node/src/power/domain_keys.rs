@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use common::causes::in_full;
+use data_encoding::HEXLOWER;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use ring::digest;
@@ -18,12 +19,8 @@ const KIND: &str = "domain-key";
 const KEY_BYTES: usize = 32;
 const FINGERPRINT_BYTES: usize = 16;
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn fingerprint_of(passphrase: &str) -> String {
-    hex(&digest::digest(&digest::SHA256, passphrase.as_bytes()).as_ref()[..FINGERPRINT_BYTES])
+    HEXLOWER.encode(&digest::digest(&digest::SHA256, passphrase.as_bytes()).as_ref()[..FINGERPRINT_BYTES])
 }
 
 /// The key is derived from the sealing key, so that a host or a site backup whose log lags can still recover it.
@@ -38,14 +35,16 @@ pub async fn generate(member: &Member, domain: DomainId) -> Result<DomainKey, Pr
             return Err(Problem::new(Code::Retry, why));
         }
     };
-    seal(member, domain, &hex(&key)).await
+    seal(member, domain, &HEXLOWER.encode(&key)).await
 }
 
 /// The key that this site has generated for the domain, if the log has only its fingerprint, from an import.
 fn derive(member: &Member, domain: DomainId) -> Option<String> {
     let (keys, fold) = (member.authority().sealing_keys().ok()??, member.fold());
     let fingerprint = &fold.state.domain_keys.get(&domain)?.fingerprint;
-    keys.domain_keys(domain).map(|key| hex(&key)).find(|passphrase| fingerprint_of(passphrase) == *fingerprint)
+    keys.domain_keys(domain)
+        .map(|key| HEXLOWER.encode(&key))
+        .find(|passphrase| fingerprint_of(passphrase) == *fingerprint)
 }
 
 /// Accepts a key as people copy it: in either case, and with spaces.

@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn a_password_becomes_the_key_of_the_standard() {
         let engine = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2];
-        let key: String = Auth::Sha1.key("maplesyrup", &engine).iter().map(|byte| format!("{byte:02x}")).collect();
+        let key = data_encoding::HEXLOWER.encode(&Auth::Sha1.key("maplesyrup", &engine));
         assert_eq!(key, "6695febc9288e36282235fc7151f128497b38f3f");
     }
 

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 
 use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
+use data_encoding::HEXLOWER;
 use ring::digest;
 use statemachine::SiteId;
 use statemachine::storage::{Description, DomainRecord};
@@ -69,7 +70,7 @@ impl Domain {
         keys.insert(POOL.to_owned(), site.to_string());
         let mut lines: Vec<String> = keys.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let checksum =
-            crate::hex(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, lines.concat().as_bytes()).as_ref());
+            HEXLOWER.encode(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, lines.concat().as_bytes()).as_ref());
         lines.push(format!("{CHECKSUM}={checksum}\n"));
         match (&self.store.medium, &self.group) {
             _ if self.keys.get(POOL) == keys.get(POOL) => Ok(()),

@@ -39,10 +39,6 @@ pub fn number(bytes: &[u8], offset: usize, length: usize) -> u64 {
     bytes.iter().skip(offset).take(length).rev().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// The lines of the dump's `sysfs` file, which has the format of `grep`, whose path is `BUS/devices/DEVICE/.../name`.
 /// Returns the device and the line.
 pub fn attributes<'a>(sysfs: &'a str, bus: &str, name: &str) -> Vec<(&'a str, &'a str)> {

@@ -1,6 +1,8 @@
 //! Turns the files of a dump, except for ACPI, into facts.
 
-use super::facts::{Facts, attribute, attributes, hex, number};
+use data_encoding::HEXLOWER;
+
+use super::facts::{Facts, attribute, attributes, number};
 
 /// Adds the features by the names that Linux gives them, which explain the bits that differ in [`cpuid`].
 pub fn cpu(facts: &mut Facts, cpuinfo: &str, sysfs: &str) {
@@ -192,17 +194,18 @@ pub fn input_devices(facts: &mut Facts, sysfs: &str) {
 pub fn scsi(facts: &mut Facts, kind: &str, name: &str, bytes: &[u8]) {
     let range = |start: usize, end: usize| bytes.get(start..end.min(bytes.len())).unwrap_or_default();
     let text = |start, end| String::from_utf8_lossy(range(start, end)).trim_matches([' ', '\0']).to_owned();
-    let trimmed = |bytes: &[u8]| hex(&bytes[..bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)]);
+    let trimmed =
+        |bytes: &[u8]| HEXLOWER.encode(&bytes[..bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)]);
     let mut add = |field: &str, value: String| facts.add("scsi", kind, field, value);
     match name {
         "inquiry" => {
-            add("INQUIRY flags", hex(range(0, 8)));
+            add("INQUIRY flags", HEXLOWER.encode(range(0, 8)));
             add("vendor", text(8, 16));
             add("product", text(16, 32));
             add("revision", text(32, 36));
         }
         "modes" => {
-            add("mode header", hex(range(2, 4)));
+            add("mode header", HEXLOWER.encode(range(2, 4)));
             let big_endian = |offset| usize::from((number(bytes, offset, 2) as u16).swap_bytes());
             let (mut offset, end) = (8 + big_endian(6), 2 + big_endian(0));
             while offset < end {

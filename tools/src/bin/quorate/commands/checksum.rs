@@ -1,11 +1,12 @@
 //! Formats and verifies image checksums.
 
+use data_encoding::HEXLOWER;
 use ring::digest;
 
 use crate::args::Checksum;
 
 pub fn hex(context: digest::Context) -> String {
-    context.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(context.finish().as_ref())
 }
 
 /// Compares the result of [`hex`] with `--checksum`.
