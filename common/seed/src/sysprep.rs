@@ -1,6 +1,8 @@
 //! Generates a Windows unattend file for a sysprepped image, or fills in the variables of the owner's file. As with a
 //! seed, the result must never change for the same input.
 
+use quick_xml::escape::escape;
+
 /// The limit of NetBIOS.
 const MAX_COMPUTER_NAME: usize = 15;
 const DEFAULT_LOCALE: &str = "en-US";
@@ -76,12 +78,12 @@ impl<'a> SysprepValues<'a> {
         let (variables, mut result, mut rest) = (self.variables(), String::new(), file);
         let mut is_in_cdata = false;
         while let Some(next) = rest.chars().next() {
-            if let Some((name, value)) = variables.iter().find(|(name, _)| rest.starts_with(name)) {
+            if let Some(&(name, value)) = variables.iter().find(|(name, _)| rest.starts_with(name)) {
                 match is_in_cdata {
                     // Only these characters can be part of the section's end, also with the text around the value.
-                    true if value.contains([']', '>']) => result += &format!("]]>{}<![CDATA[", escaped(value)),
+                    true if value.contains([']', '>']) => result += &format!("]]>{}<![CDATA[", escape(value)),
                     true => result += value,
-                    false => result += &escaped(value),
+                    false => result += &escape(value),
                 }
                 rest = &rest[name.len()..];
                 continue;
@@ -164,13 +166,8 @@ fn or<'a>(value: &'a str, default: &'a str) -> &'a str {
     if value.is_empty() { default } else { value }
 }
 
-fn escaped(value: &str) -> String {
-    let entities = [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&quot;"), ('\'', "&apos;")];
-    entities.into_iter().fold(value.to_owned(), |text, (character, entity)| text.replace(character, entity))
-}
-
 fn text(name: &str, value: &str) -> String {
-    if value.is_empty() { String::new() } else { format!("<{name}>{}</{name}>\n", escaped(value)) }
+    if value.is_empty() { String::new() } else { format!("<{name}>{}</{name}>\n", escape(value)) }
 }
 
 /// Empty if all children are.

@@ -1,6 +1,7 @@
 //! The contents of an exported OVA (DMTF DSP0243), and its envelope.
 
 use hostd_api::vm::VmView;
+use quick_xml::escape::escape;
 use statemachine::state::{Disk, DiskBus, NicModel, OsKind};
 use statemachine::storage::{DiskId, StoredDisk};
 
@@ -73,14 +74,10 @@ impl<'a> Contents<'a> {
     }
 }
 
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
-
 fn envelope(contents: &Contents<'_>, sizes: &[DiskSizes], definition: &str) -> String {
     const VMDK: &str = "http://www.vmware.com/interfaces/specifications/vmdk.html#streamOptimized";
     let vm = contents.vm;
-    let (spec, name) = (&vm.spec, escaped(&vm.name));
+    let (spec, name) = (&vm.spec, escape(&vm.name));
     let (mut files, mut described, mut items) = (String::new(), String::new(), Vec::new());
     // Adds an item and returns its instance ID. The schema requires the fields in alphabetical order.
     let mut item = |kind: &str, what: &str, more: &[(&str, &str)]| {
@@ -88,7 +85,7 @@ fn envelope(contents: &Contents<'_>, sizes: &[DiskSizes], definition: &str) -> S
         let mut fields = [&[("ElementName", what), ("InstanceID", &number), ("ResourceType", kind)], more].concat();
         fields.sort_unstable();
         let fields: String =
-            fields.iter().map(|(key, value)| format!("<rasd:{key}>{}</rasd:{key}>", escaped(value))).collect();
+            fields.iter().map(|&(key, value)| format!("<rasd:{key}>{}</rasd:{key}>", escape(value))).collect();
         items.push(format!("<Item>{fields}</Item>"));
         number
     };
@@ -130,10 +127,10 @@ fn envelope(contents: &Contents<'_>, sizes: &[DiskSizes], definition: &str) -> S
         );
     }
     let bridges: std::collections::BTreeSet<_> =
-        spec.nics.iter().map(|nic| format!(r#"<Network ovf:name="{}"/>"#, escaped(nic.attachment()))).collect();
+        spec.nics.iter().map(|nic| format!(r#"<Network ovf:name="{}"/>"#, escape(nic.attachment()))).collect();
     let (networks, items) = (bridges.into_iter().collect::<String>(), items.join("\n      "));
     let system = if spec.os == OsKind::Windows { "Windows" } else { "Other" };
-    let (namespace, definition, secure_boot) = (native::NAMESPACE, escaped(definition), spec.secure_boot);
+    let (namespace, definition, secure_boot) = (native::NAMESPACE, escape(definition), spec.secure_boot);
     let firmware = if spec.machine.has_variables() { "efi" } else { "bios" };
     format!(
         r#"<?xml version="1.0" encoding="UTF-8"?>
