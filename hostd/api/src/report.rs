@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use csv::{Terminator, WriterBuilder};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -242,7 +243,12 @@ impl ReportView {
 }
 
 pub fn csv(lines: impl Iterator<Item = Vec<String>>) -> String {
-    lines.map(|cells| cells.iter().map(|cell| quoted(cell)).collect::<Vec<_>>().join(",") + "\r\n").collect()
+    let mut writer = WriterBuilder::new().terminator(Terminator::CRLF).flexible(true).from_writer(Vec::new());
+    for cells in lines {
+        writer.write_record(cells.iter().map(|cell| escape_formulas(cell))).expect("writing to a vector cannot fail");
+    }
+    let bytes = writer.into_inner().expect("writing to a vector cannot fail");
+    String::from_utf8(bytes).expect("the cells are UTF-8")
 }
 
 /// Formats a cell for display.
@@ -263,8 +269,8 @@ pub fn text(cell: &Value) -> String {
 /// Some East Asian locales also evaluate the full-width forms (OWASP, "CSV Injection").
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
-/// Quotes a CSV cell (RFC 4180). Prefixes an apostrophe to text that a spreadsheet would evaluate as a formula.
-fn quoted(cell: &str) -> String {
+/// Prefixes an apostrophe to text that a spreadsheet would evaluate as a formula.
+fn escape_formulas(cell: &str) -> String {
     let is_number = cell.starts_with('-') && cell.parse::<f64>().is_ok_and(f64::is_finite);
     let escape = |part: &str| {
         let content = part.trim_start_matches(|it: char| it.is_whitespace() || it == '"');
@@ -272,8 +278,7 @@ fn quoted(cell: &str) -> String {
         if is_formula { format!("'{part}") } else { part.to_owned() }
     };
     // Where the list separator is a semicolon, a spreadsheet starts a new cell after each.
-    let cell: String = cell.split_inclusive(';').map(escape).collect();
-    if cell.contains(['"', ',', '\n', '\r']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell }
+    cell.split_inclusive(';').map(escape).collect()
 }
 
 #[cfg(test)]
@@ -311,7 +316,8 @@ mod tests {
 
     #[test]
     fn no_csv_cell_is_a_formula_in_another_locale() {
-        assert_eq!(["a;=A1", "a;\"=A1", "＝A1", "a; b"].map(quoted), ["a;'=A1", "\"a;'\"\"=A1\"", "'＝A1", "a; b"]);
+        let cells = ["a;=A1", "a;\"=A1", "＝A1", "a; b"].map(str::to_owned);
+        assert_eq!(csv([cells.to_vec()].into_iter()), "a;'=A1,\"a;'\"\"=A1\",'＝A1,a; b\r\n");
     }
 
     #[test]
