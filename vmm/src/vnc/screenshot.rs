@@ -1,54 +1,39 @@
-//! Encodes a screenshot as PNG (W3C recommendation, third edition), with 8 bits per channel.
+//! Encodes a screenshot as PNG, with 8 bits per channel.
 
 use std::io::Write;
 
-use flate2::write::ZlibEncoder;
-use flate2::{Compression, Crc};
+use png::{BitDepth, ColorType, Encoder, EncodingError, Filter};
 
 use super::scene::Scene;
 use super::tiles::Area;
 
-const SIGNATURE: [u8; 8] = *b"\x89PNG\r\n\x1a\n";
-const BITS: u8 = 8;
-const TRUE_COLOR: u8 = 2;
-/// The filter type that precedes each line: none.
-const UNFILTERED: u8 = 0;
-
+/// Empty if the scene has no pixels, which PNG cannot represent.
 pub fn png(scene: &Scene) -> Vec<u8> {
-    let (width, height) = scene.size();
-    let mut header = [width, height].map(u32::from).map(u32::to_be_bytes).concat();
-    // The zeros select the only compression and filter methods, and no interlacing.
-    header.extend([BITS, TRUE_COLOR, 0, 0, 0]);
-    let mut file = SIGNATURE.to_vec();
-    chunk(&mut file, b"IHDR", &header);
-    chunk(&mut file, b"IDAT", &compressed(scene, usize::from(width), usize::from(height)));
-    chunk(&mut file, b"IEND", &[]);
-    file
+    encode(scene).unwrap_or_default()
 }
 
-fn compressed(scene: &Scene, width: usize, height: usize) -> Vec<u8> {
-    let mut zlib = ZlibEncoder::new(Vec::new(), Compression::default());
+/// Encodes line by line, so that a screenshot needs no copy of the framebuffer.
+fn encode(scene: &Scene) -> Result<Vec<u8>, EncodingError> {
+    let (width, height) = scene.size();
+    let mut file = Vec::new();
+    let mut encoder = Encoder::new(&mut file, width.into(), height.into());
+    encoder.set_color(ColorType::Rgb);
+    encoder.set_depth(BitDepth::Eight);
+    // Text and flat colors compress well without a filter.
+    encoder.set_filter(Filter::NoFilter);
+    let mut writer = encoder.write_header()?;
+    let mut stream = writer.stream_writer()?;
     let (mut pixels, mut line) = (Vec::new(), Vec::new());
-    for y in 0..height {
-        scene.read(Area { x: 0, y, width, height: 1 }, &mut pixels);
+    for y in 0..usize::from(height) {
+        scene.read(Area { x: 0, y, width: width.into(), height: 1 }, &mut pixels);
         line.clear();
-        line.push(UNFILTERED);
         for pixel in &pixels {
             let [_, red, green, blue] = pixel.to_be_bytes();
             line.extend([red, green, blue]);
         }
-        // Writing to a vector cannot fail.
-        let _ = zlib.write_all(&line);
+        stream.write_all(&line)?;
     }
-    zlib.finish().unwrap_or_default()
-}
-
-fn chunk(file: &mut Vec<u8>, kind: &[u8; 4], data: &[u8]) {
-    file.extend((data.len() as u32).to_be_bytes());
-    let mut crc = Crc::new();
-    for part in [kind, data] {
-        crc.update(part);
-        file.extend(part);
-    }
-    file.extend(crc.sum().to_be_bytes());
+    stream.finish()?;
+    writer.finish()?;
+    Ok(file)
 }

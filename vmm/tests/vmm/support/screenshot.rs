@@ -1,14 +1,12 @@
 //! Takes a screenshot of a guest and recognizes the text in it.
 
-use std::io::Read;
+use std::io::{Cursor, Read};
 
-use flate2::read::ZlibDecoder;
+use png::Decoder;
 use vmm_control::Call;
 
 use super::TestVm;
 
-/// Offset of the pixel data in the VMM's PNG files: after the signature, the IHDR chunk, and the IDAT chunk header.
-const PIXELS: usize = 8 + 25 + 8;
 const RGB_BYTES: usize = 3;
 /// The size of a text cell, and the glyph used to locate the font.
 const CELL: (usize, usize) = (9, 16);
@@ -36,9 +34,9 @@ impl Screenshot {
     pub fn text(&self, vga_bios: &[u8]) -> String {
         let font = vga_bios.windows(A.len()).position(|glyph| glyph == A).unwrap() - usize::from(b'A') * A.len();
         let glyphs: Vec<&[u8]> = vga_bios[font..].chunks(A.len()).take(0x7f).collect();
-        let mut lines = Vec::new();
-        ZlibDecoder::new(&self.png[PIXELS..]).read_to_end(&mut lines).unwrap();
-        let pixel = |x: usize, y: usize| &lines[y * (1 + self.width * RGB_BYTES) + 1 + x * RGB_BYTES..][..RGB_BYTES];
+        let mut pixels = vec![0; self.width * self.height * RGB_BYTES];
+        Decoder::new(Cursor::new(&self.png)).read_info().unwrap().next_frame(&mut pixels).unwrap();
+        let pixel = |x: usize, y: usize| &pixels[(y * self.width + x) * RGB_BYTES..][..RGB_BYTES];
         let read = |column: usize, row: usize| {
             let (x, y) = (column * CELL.0, row * CELL.1);
             // The corner of a glyph is always background.
