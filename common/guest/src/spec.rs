@@ -216,13 +216,6 @@ impl VmSpec {
         self.disks.iter().flat_map(Disk::volumes).chain(variables).chain(self.media())
     }
 
-    /// Whether both specs use the same host files, devices, bridges and networks.
-    pub fn uses_same_host_resources(&self, other: &VmSpec) -> bool {
-        let link = |nic: &Nic| (nic.bridge.clone(), nic.network.clone());
-        let bridges = self.nics.iter().map(link).eq(other.nics.iter().map(link));
-        bridges && self.volumes().eq(other.volumes()) && (&self.kernel, &self.initrd) == (&other.kernel, &other.initrd)
-    }
-
     /// The VMM's name and the image of each CD-ROM drive. The names cannot clash with device IDs, which have no capital
     /// letters.
     pub fn drives(&self) -> impl Iterator<Item = (String, &str)> {

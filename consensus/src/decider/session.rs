@@ -138,10 +138,6 @@ impl<W> Session<W> {
         Some(batches)
     }
 
-    pub fn entries_in_flight(&self) -> usize {
-        self.in_flight.len()
-    }
-
     /// Records that the oldest entry in flight was applied with these results.
     pub fn entry_applied(&mut self, results: &[Applied]) -> Result<(), SessionError> {
         let Some((first, last)) = self.in_flight.pop_front() else {

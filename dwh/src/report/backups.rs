@@ -13,10 +13,6 @@ use crate::scope::ReportScope;
 
 impl Database {
     /// Reports each backup, restore drill, failover and maintenance of a repository that ended in the period, oldest first.
-    pub async fn report_backups(&self, period: Period) -> anyhow::Result<Report> {
-        self.backups_in(&ReportScope::default(), period).await
-    }
-
     pub(crate) async fn backups_in(&self, scope: &ReportScope, period: Period) -> anyhow::Result<Report> {
         let ended = "SELECT at_ms, kind, data, entities, seq FROM event WHERE at_ms >= $1 AND at_ms < $2 \
                      AND kind IN ('BackupCompleted', 'BackupFailed', 'RepositoryMaintained', 'DrillPassed', \

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
-use statemachine::{VmId, names};
+use statemachine::names;
 use textfile::{Cause, TextError};
 use thiserror::Error;
 use vmm_control::channel::Compression;
@@ -612,11 +612,6 @@ impl Config {
     /// The API socket for root.
     pub fn socket_path(&self) -> PathBuf {
         self.run_dir.join("hostd.sock")
-    }
-
-    /// The runtime directory of a guest that runs on this host.
-    pub fn vm_run_dir(&self, vm: VmId) -> PathBuf {
-        self.vms_run_dir().join(vm.to_string())
     }
 
     pub fn vms_run_dir(&self) -> PathBuf {

@@ -48,12 +48,6 @@ pub const MIN_MTU: u16 = 1280;
 pub const MAX_MTU: u16 = 65521;
 pub const DEFAULT_MTU: u16 = 1500;
 pub const MAX_NAME_BYTES: usize = 255;
-/// The longest serial number that every disk reports whole: virtio-blk's holds 20 bytes. A configuration may have up to
-/// [`guest::Disk::MAX_SERIAL_BYTES`].
-pub const MAX_DISK_SERIAL_BYTES: usize = guest::Disk::SHORT_SERIAL_BYTES;
-/// The longest SMBIOS string that the VMM of every release accepts. This one accepts
-/// [`guest::Smbios::MAX_STRING_BYTES`].
-pub const MAX_SMBIOS_STRING_BYTES: usize = 64;
 /// Paths are passed to the kernel, so PATH_MAX applies.
 pub const MAX_PATH_BYTES: usize = 4095;
 

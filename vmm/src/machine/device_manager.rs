@@ -41,10 +41,6 @@ use crate::pci::topology::slot_address;
 use crate::pci::{PciBus, PciError, SharedFunction, SlotEvents};
 use crate::sandbox::Role;
 use crate::sync::locked;
-use crate::virtio::VirtioDevice;
-
-/// A slot number and the device for it.
-pub type SlotDevice = (u8, Arc<dyn VirtioDevice>);
 
 /// The current machine.
 #[derive(Clone)]

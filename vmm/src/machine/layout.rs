@@ -56,8 +56,7 @@ const PAGE: u64 = 4096;
 const RESERVED_AFTER_TSEG: u64 = 1 << 20;
 /// The largest memory block of Linux, which ignores a DIMM that is not aligned to its blocks.
 const HOTPLUG_ALIGN: u64 = 2 << 30;
-/// Alignment and size of the window above 4 GiB.
-pub const MMIO64_ALIGN: u64 = 32 << 30;
+/// The size of the window above 4 GiB.
 pub const MMIO64_SIZE: u64 = 32 << 30;
 
 // I/O ports. 0x60/0x64, 0x70/0x71 and 0xcf8..0xcff have their standard PC use.

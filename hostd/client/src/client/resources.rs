@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use hostd_api::affinity::{AffinityGroupCreate, AffinityGroupPatch, AffinityGroupView};
-use hostd_api::cluster::{ClusterPatch, ClusterView};
+use hostd_api::cluster::ClusterView;
 use hostd_api::diff::{DiffQuery, DiffView};
 use hostd_api::digest::{DigestQuery, StateDigest};
 use hostd_api::guest::{
     AgentView, DEFAULT_EXEC_WAIT_S, EmptyResponse, Exec, ExecResponse, Freeze, Frozen, MAX_EXEC_WAIT_S,
 };
-use hostd_api::host::{
-    DrainView, FenceDeviceBody, FenceDeviceTestResult, HostFence, HostPatch, HostView, PowerRequest, SpmView,
-};
+use hostd_api::host::{DrainView, FenceDeviceBody, FenceDeviceTestResult, HostFence, HostView, PowerRequest, SpmView};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::rows::Message;
 use hostd_api::sample::{SamplePage, SamplesQuery};
@@ -163,10 +161,6 @@ impl Client {
         self.post(&["v1", "hosts", host, "log-level"], level).await
     }
 
-    pub async fn host_change(&self, host: &str, patch: &HostPatch) -> Result<WriteResponse, ClientError> {
-        self.patch(&["v1", "hosts", host], patch).await
-    }
-
     pub async fn site_change(&self, patch: &SitePatch) -> Result<WriteResponse, ClientError> {
         self.patch(&["v1", "site"], patch).await
     }
@@ -288,10 +282,6 @@ impl Client {
         self.post_with_query(&["v1", "vms", vm, "stop"], &query, &VmStop { mode }).await
     }
 
-    pub async fn vm_reset(&self, vm: &str) -> Result<WriteResponse, ClientError> {
-        self.vm_action(vm, "reset", &EmptyBody {}).await
-    }
-
     pub async fn vm_memory(&self, vm: &str, mib: u64) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "memory", &VmMemory { mib }).await
     }
@@ -300,28 +290,12 @@ impl Client {
         self.get(&["v1", "clusters"], &()).await
     }
 
-    pub async fn cluster_change(&self, cluster: &str, patch: &ClusterPatch) -> Result<WriteResponse, ClientError> {
-        self.patch(&["v1", "clusters", cluster], patch).await
-    }
-
     pub async fn vm_migrate(&self, vm: &str, request: &VmMigrate) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "migrate", request).await
     }
 
-    pub async fn vm_cancel_migration(&self, vm: &str) -> Result<WriteResponse, ClientError> {
-        self.vm_action(vm, "cancel-migration", &EmptyBody {}).await
-    }
-
     pub async fn vm_suspend(&self, vm: &str) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "suspend", &EmptyBody {}).await
-    }
-
-    pub async fn vm_pause(&self, vm: &str) -> Result<WriteResponse, ClientError> {
-        self.vm_action(vm, "pause", &EmptyBody {}).await
-    }
-
-    pub async fn vm_resume(&self, vm: &str) -> Result<WriteResponse, ClientError> {
-        self.vm_action(vm, "resume", &EmptyBody {}).await
     }
 
     pub async fn guest_agent(&self, vm: &str) -> Result<AgentView, ClientError> {

@@ -88,16 +88,6 @@ impl Client {
         self.write(Method::DELETE, &["v1", "storage", domain], &DomainRemove { force }).await
     }
 
-    /// One request with the rest of a file of `range.end` bytes.
-    pub async fn upload(
-        &self,
-        disk: &str,
-        range: Range<u64>,
-        body: impl Fn() -> Body + Sync,
-    ) -> Result<UploadView, ClientError> {
-        self.put_range(&["v1", "disks", disk, "content"], range.clone(), range.end, body).await
-    }
-
     /// One request with a range of a file of `total_bytes`, as [`hostd_api::storage::frames`].
     pub async fn upload_frames(
         &self,
@@ -106,7 +96,11 @@ impl Client {
         total_bytes: u64,
         body: impl Fn() -> Body + Sync,
     ) -> Result<UploadView, ClientError> {
-        self.put_range(&["v1", "disks", disk, "frames"], range, total_bytes, body).await
+        let path = ["v1", "disks", disk, "frames"];
+        let range = format!("bytes {}-{}/{total_bytes}", range.start, range.end - 1);
+        let request = |it: &Endpoint| it.request(Method::PUT, &path).header(header::CONTENT_RANGE, &range).body(body());
+        let (endpoint, response) = self.send(&request).await?;
+        body_of(endpoint, response).await
     }
 
     pub async fn upload_checksum(&self, disk: &str, range: UploadRange) -> Result<UploadChecksum, ClientError> {
@@ -146,19 +140,6 @@ impl Client {
         let request = |it: &Endpoint| it.request(Method::GET, &["v1", "disks", disk, "checksum"]).query(&query);
         let (endpoint, response) = self.send(&request).await?;
         body_of(endpoint, response).await.map(|it: BlockChecksum| it.checksum)
-    }
-
-    async fn put_range(
-        &self,
-        path: &[&str],
-        range: Range<u64>,
-        total_bytes: u64,
-        body: impl Fn() -> Body + Sync,
-    ) -> Result<UploadView, ClientError> {
-        let range = format!("bytes {}-{}/{total_bytes}", range.start, range.end - 1);
-        let request = |it: &Endpoint| it.request(Method::PUT, path).header(header::CONTENT_RANGE, &range).body(body());
-        let (endpoint, response) = self.send(&request).await?;
-        body_of(endpoint, response).await
     }
 
     pub async fn extents(&self, disk: &str, query: &ContentQuery) -> Result<DiskExtents, ClientError> {

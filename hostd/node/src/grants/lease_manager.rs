@@ -24,7 +24,7 @@ use statemachine::fencing::{self, profile};
 use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, HostId, Seq};
 use statemachine::mutant::{self, Mutant};
-use statemachine::state::{FailoverProfile, FailoverTerms, Host, Liveness, MigrationPhase};
+use statemachine::state::{FailoverProfile, FailoverTerms, Liveness, MigrationPhase};
 use vmm_control::{MAX_LEASE_NS, QUIESCE_TIMEOUT_NS};
 
 use super::clock_lag::ClockLagEvidence;
@@ -520,11 +520,6 @@ fn fence(fold: &Fold, id: HostId, ungranted: Duration) -> Option<LivenessChange>
     let trusted = evidence == ReleaseEvidence::Power && mutant::is_on(Mutant::DeviceBelievedAtOnce);
     let is_over = ungranted >= after || trusted || mutant::is_on(Mutant::FencedWithinLease);
     (loss.evidence == Some(evidence) || is_over).then_some(LivenessChange::Fence { lost_at: loss.at, evidence })
-}
-
-/// [`profile::lease_wait`] under the default profile, which is the longest.
-pub fn lease_fencing_delay(host: &Host) -> Duration {
-    DEFAULT_TERMS.lease_wait(host.facts.watchdog_timeout_ms.unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -60,11 +60,6 @@ pub fn text(
 }
 
 /// The text of `quorate_vm_ha_protected`, for the highly available VMs of this host.
-pub fn protection_text(state: &State, own: HostId, voters: &[HostId]) -> Result<String, prometheus::Error> {
-    protection_text_of(state, own, &Protection::new(state, voters))
-}
-
-/// Like [`protection_text`], for a given [`Protection`].
 pub fn protection_text_of(
     state: &State,
     own: HostId,
