@@ -26,9 +26,9 @@ pub struct VmSpecBody {
     /// `q-uefi-1` to `q-uefi-3`: UEFI boot with OVMF. `q-bios-1` to `q-bios-3`: legacy boot with SeaBIOS. `q-direct-1`:
     /// direct boot of a kernel on the hosts. Version 2 has higher limits and needs feature level 12. Version 3 adds
     /// vCPU and memory hot plug, host devices and the clipboard, and needs feature level 13.
-    /// Default: `q-uefi-1`, or `q-direct-1` if `kernel` is set.
+    /// Default: the newest UEFI type that the site supports, or `q-direct-1` if `kernel` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, example = "q-uefi-1")]
+    #[schema(value_type = Option<String>, example = "q-uefi-3")]
     pub machine: Option<MachineType>,
     /// The file or device for the UEFI variables, specified like a disk path and created at the first start. Default:
     /// the path of the first disk with `.efivars` appended.
@@ -326,11 +326,16 @@ impl VmSpecBody {
         [&self.password, &self.product_key, &self.domain_password].map(Option::as_ref)
     }
 
-    /// A new VM's spec.
+    /// A new VM's spec at the newest feature level.
     pub fn into_spec(self) -> VmSpec {
+        self.into_spec_at(u32::MAX)
+    }
+
+    /// A new VM's spec. The default machine type is the newest that `feature_level` allows.
+    pub fn into_spec_at(self, feature_level: u32) -> VmSpec {
         let by_firmware = self.machine.map_or(self.kernel.is_none(), MachineType::has_firmware);
         let (machine, cmdline) = match by_firmware {
-            true => (MachineType::QUefi1, ""),
+            true => (MachineType::QUefi1.newest_at(feature_level), ""),
             false => (MachineType::QDirect1, Self::DEFAULT_CMDLINE),
         };
         let (vcpus, memory_mib, cmdline) = (1, Self::DEFAULT_MEMORY_MIB, cmdline.to_owned());
@@ -453,11 +458,19 @@ mod tests {
             ..VmSpecBody::default()
         };
         let spec = body(None, None).into_spec();
-        assert_eq!((spec.machine, spec.kernel.as_str(), spec.cmdline.as_str()), (MachineType::QUefi1, "", ""));
+        assert_eq!((spec.machine, spec.kernel.as_str(), spec.cmdline.as_str()), (MachineType::QUefi3, "", ""));
         let spec = body(Some("/k"), None).into_spec();
         assert_eq!((spec.machine, spec.cmdline.as_str()), (MachineType::QDirect1, VmSpecBody::DEFAULT_CMDLINE));
         let spec = body(None, Some(MachineType::QDirect1)).into_spec();
         assert_eq!((spec.machine, spec.kernel.as_str()), (MachineType::QDirect1, ""), "validation rejects this later");
+    }
+
+    #[test]
+    fn the_feature_level_limits_only_the_default_machine_type() {
+        let machine_at = |machine, level| VmSpecBody { machine, ..VmSpecBody::default() }.into_spec_at(level).machine;
+        assert_eq!(machine_at(None, MachineType::VERSION_3_LEVEL), MachineType::QUefi3);
+        assert_eq!(machine_at(None, MachineType::VERSION_2_LEVEL), MachineType::QUefi2);
+        assert_eq!(machine_at(Some(MachineType::QUefi1), MachineType::VERSION_3_LEVEL), MachineType::QUefi1);
     }
 
     #[test]

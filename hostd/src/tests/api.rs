@@ -61,6 +61,16 @@ async fn a_vm_is_defined_read_changed_and_deleted() {
 }
 
 #[tokio::test]
+async fn a_vm_without_a_machine_type_gets_the_current_one() {
+    let host = TestHost::first("h1").await;
+    let body = r#"{"name":"web1","spec":{"disks":[{"id":"root","path":"/images/web1.raw"}]}}"#;
+    let (status, created) = host.post("/v1/vms", body).await;
+    assert_eq!(status, StatusCode::OK, "{created}");
+    let (_, shown) = host.get(&format!("/v1/vms/web1?min_seq={}", created["seq"])).await;
+    assert_eq!(shown["item"]["spec"]["machine"], "q-uefi-3");
+}
+
+#[tokio::test]
 async fn a_repeated_key_is_idempotent_and_a_different_body_is_rejected() {
     let host = TestHost::first("h1").await;
     let key = [("idempotency-key", "k-1")];
