@@ -219,6 +219,13 @@ impl From<Rejection> for Problem {
 
 impl From<&Rejection> for Problem {
     fn from(rejection: &Rejection) -> Self {
+        let mut params = params_of(rejection);
+        if let Some(why) = params.remove("why") {
+            params.extend(reasons::params(&why));
+        }
+        if params.get("why.code").is_some_and(|code| is_about_missing_object(code)) {
+            return Problem { params, ..Problem::new(Code::NotFound, rejection.to_string()) };
+        }
         let (status, title) = match rejection.class() {
             RejectionClass::NotFound => (404, "Not found"),
             RejectionClass::Invalid => (422, "Invalid request"),
@@ -227,10 +234,6 @@ impl From<&Rejection> for Problem {
             RejectionClass::Capacity => (409, "No host can run the VM"),
             RejectionClass::Stale => (409, "Stale request"),
         };
-        let mut params = params_of(rejection);
-        if let Some(why) = params.remove("why") {
-            params.extend(reasons::params(&why));
-        }
         Problem {
             kind: format!("{URN}{}", rejection.code()),
             title: title.to_owned(),
@@ -241,6 +244,11 @@ impl From<&Rejection> for Problem {
             params,
         }
     }
+}
+
+/// [`Rejection::NotFound`] has no noun for some objects, such as webhooks and NICs, so the reason identifies those.
+pub fn is_about_missing_object(reason_code: &str) -> bool {
+    reason_code.ends_with("-not-found") || ["image-source-missing", "address-set-unknown"].contains(&reason_code)
 }
 
 /// The fields of a rejection, by name.
@@ -309,6 +317,21 @@ mod tests {
         assert_eq!((problem.code(), problem.param("why")), ("vm-state", Some(why.as_str())));
         assert_eq!(problem.param("why.code"), Some("vm-suspended-elsewhere"));
         assert_eq!(problem.param("why.host"), Some("n1"));
+    }
+
+    #[test]
+    fn a_missing_object_without_a_noun_is_not_found() {
+        let problem = |why: String| Problem::from(Rejection::Invalid { field: "name".to_owned(), why });
+        for why in [
+            reasons::webhook_not_found(&"chat"),
+            reasons::nic_not_found(&"web", &"lan"),
+            reasons::address_set_unknown(&"office"),
+            reasons::IMAGE_SOURCE_MISSING.to_owned(),
+        ] {
+            let missing = problem(why.clone());
+            assert_eq!((missing.status, missing.code(), missing.param("why")), (404, "not-found", Some(why.as_str())));
+        }
+        assert_eq!(problem(reasons::listed_twice(&"lan")).status, 422);
     }
 
     #[test]

@@ -23,7 +23,7 @@ export const englishOf = (reason: Reason) => (typeof reason === "string" ? reaso
 
 /** The reason of a validation error, without the API's name of the field. */
 export function validationReason(error: unknown): ReasonParams | undefined {
-  const params = error instanceof ApiError && error.code === "invalid" ? error.problem.params : undefined;
+  const params = error instanceof ApiError && ["invalid", "not-found"].includes(error.code) ? error.problem.params : undefined;
   return params?.why === undefined ? undefined : params;
 }
 

@@ -90,14 +90,8 @@ fn check(option: &str, secret: &str) -> Result<(), Problem> {
 }
 
 pub async fn remove_device(writer: &Writer, host: &str, name: String) -> Result<WriteResponse, Problem> {
-    let action = format!("`quorate host show {host}` lists its devices");
     let host = writer.host(host).await?;
-    let result = writer.write(Command::FenceDeviceRemove { host, name: name.clone() }).await;
-    // `Rejection::NotFound` has no noun for a fence device, and older hosts could not decode a new one.
-    result.map_err(|problem| match problem.params.get("field").is_some_and(|field| field == "fence device") {
-        true => Problem::new(Code::NotFound, format!("the host has no fence device called {name}")).action(action),
-        false => problem,
-    })
+    writer.write(Command::FenceDeviceRemove { host, name }).await
 }
 
 pub async fn switch(writer: &Writer, host: &str, body: PowerRequest) -> Result<WriteResponse, Problem> {

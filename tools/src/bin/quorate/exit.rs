@@ -70,9 +70,9 @@ impl Failure {
     }
 }
 
-/// The API has released some missing objects, such as webhooks, as invalid values. Their reason identifies them.
+/// A host of 0.4 reports some missing objects, such as webhooks, with status 409 or 422.
 fn names_missing_object(problem: &Problem) -> bool {
-    problem.param("why.code").is_some_and(|code| code.ends_with("-not-found"))
+    problem.param("why.code").is_some_and(hostd_api::problem::is_about_missing_object)
 }
 
 /// The machine-readable form of a failure.
@@ -123,6 +123,15 @@ mod tests {
         assert_eq!(Failure::Client(unreachable).code(), 4);
         assert_eq!(Failure::WaitTimeout(String::new()).code(), 5);
         assert_eq!(Failure::Usage(String::new()).code(), 2);
+    }
+
+    #[test]
+    fn a_missing_webhook_on_a_host_of_0_4_has_exit_code_3() {
+        let problem = serde_json::json!({
+            "type": "urn:quorate:problem:invalid", "title": "Invalid request", "status": 422, "detail": "",
+            "params": {"field": "webhook", "why.code": "webhook-not-found"},
+        });
+        assert_eq!(rejected(serde_json::from_value(problem).unwrap()).code(), 3);
     }
 
     #[test]
