@@ -16,10 +16,11 @@ use hostd_api::transfer::{
     SettingClass,
 };
 use hostd_api::vm::VmView;
-use statemachine::State;
+use hostd_node::guest_documents;
 use statemachine::rejection::EntityKind;
-use statemachine::state::{MachineType, Roles, Scope};
+use statemachine::state::{MachineType, Roles, Scope, VmSpec};
 use statemachine::storage::StoredDisk;
+use statemachine::{Rejection, State};
 use tokio::sync::Semaphore;
 use vmdef::{Image, Location, Selection};
 use vmtransfer::export::{Contents, DiskSizes, ExportedDisk};
@@ -161,9 +162,7 @@ pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Pr
     // A role on the VM or on its cluster does not allow downloading its disks.
     let scope = state.project_of_vm(id).filter(|it| state.projects.contains(it)).map_or(Scope::Site, Scope::Project);
     require(requester.caller.on(state, scope), state, Right::Administer)?;
-    let spec = hostd_node::guest_documents::opened(requester.host.member.node(), (*vm.spec).clone()).await;
-    // The released CLI ignores every error but 403 here, and would export the mask.
-    let spec = spec.map_err(|why| Problem::new(Code::Forbidden, format!("cannot export VM {}: {why}", vm.name)))?;
+    let spec = decrypted_spec(requester, &vm.name, &vm.spec).await?;
     let vm = VmView { spec: spec.into(), ..VmView::of(state, id, vm) };
     let contents = Contents::of(&vm);
     let sizes_of = |disk: &ExportedDisk<'_>| {
@@ -180,5 +179,19 @@ pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Pr
         disks: contents.disks.iter().map(|disk| OvfDisk { disk: disk.id, file: disk.file.clone() }).collect(),
         uefi_variables: contents.variables.zip(contents.variables_file()).map(variables),
         omitted: contents.omitted().into_iter().map(str::to_owned).collect(),
+    })
+}
+
+/// Clients may retry if the leader did not respond, but not if the site lacks the key.
+async fn decrypted_spec(requester: &Requester, name: &str, spec: &VmSpec) -> Result<VmSpec, Problem> {
+    let node = requester.host.member.node();
+    let why = match guest_documents::opened(node, spec.clone()).await {
+        Ok(spec) => return Ok(spec),
+        Err(why) => why,
+    };
+    let lacks_key = guest_documents::undecryptable(node, spec).await.is_ok_and(|documents| !documents.is_empty());
+    Err(match lacks_key {
+        true => Rejection::VmState { name: name.to_owned(), why }.into(),
+        false => Problem::new(Code::Retry, format!("cannot export VM {name}: {why}")),
     })
 }

@@ -119,6 +119,8 @@ fn no_viewer_and_no_file_has_user_data_or_an_unattend_file() {
     other.ok("storage import one --shared ~/one");
     assert_eq!(documents(&other, "", "web"), json!([MASK, MASK]));
     other.rejects("vm export core core.ova", "cannot be decrypted");
+    let problem = other.problem("GET", "/v1/vms/core/ovf", &json!({}));
+    assert_eq!(problem["type"], "urn:quorate:problem:vm-state", "{problem}");
     other.ok("vm set core --user-data config.ign");
     assert_eq!(documents(&other, "", "core"), json!([IGNITION, null]));
     other.ok("repository import vault --directory ~/vault --key-file sheet");

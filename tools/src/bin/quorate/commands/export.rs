@@ -10,7 +10,6 @@ use std::process::Command;
 
 use hostd_api::storage::{ContentQuery, SnapshotCreate};
 use hostd_api::transfer::OvfPackage;
-use hostd_client::client::ClientError;
 use ring::digest;
 use statemachine::storage::StoredDisk;
 use vmtransfer::export::{Contents, DiskSizes, VARIABLES_FILE};
@@ -36,10 +35,8 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
     let (vm, moment) =
         (context.client.vm(name, None).await?.item, format!("{SNAPSHOT_PREFIX}{}", jiff::Timestamp::now().as_second()));
     // A user who may take the snapshot may still not download it.
-    match context.client.get::<OvfPackage>(&["v1", "vms", name, "ovf"], &()).await {
-        Err(ClientError::Problem(problem)) if problem.status == 403 => return Err(ClientError::Problem(problem).into()),
-        _ => {}
-    }
+    context.client.get::<OvfPackage>(&["v1", "vms", name, "ovf"], &()).await?;
+    // The read of the VM does not wait for a leader, so it can have a mask although the request above succeeded.
     if vm.spec.documents().any(|text| text == statemachine::state::GuestSecret::MASK) {
         let why = "the VM's user data or unattend file cannot be decrypted; if the site has a leader, set it again or \
                    remove it with `quorate vm set`";
