@@ -266,25 +266,11 @@ fn params_of(rejection: &Rejection) -> BTreeMap<String, String> {
         other => other.to_string(),
     };
     let mut params: BTreeMap<_, _> = fields.flatten().map(|(name, value)| (name, text(value))).collect();
-    if let Some(field) = params.get_mut("field") {
-        *field = field_key(field);
+    // The message also names the VM, which is not part of the field's name.
+    if let Some(field) = params.get_mut("field").filter(|field| field.starts_with("definition of ")) {
+        "definition".clone_into(field);
     }
     params
-}
-
-/// The value of `params.field` for a field's name in messages. Clients match on it, so it keeps its released spelling.
-fn field_key(label: &str) -> String {
-    const ACRONYMS: [&str; 8] = ["CHAP ", "CPU ", "iSCSI ", "NFS ", "NIC ", "SPM ", "UEFI ", "VM "];
-    match label {
-        "cloud-init settings" => "first boot".to_owned(),
-        "MAC address" => "nic mac".to_owned(),
-        "storage domain name" => "storage name".to_owned(),
-        "VM" | "NICs" => label.to_lowercase(),
-        "site upgrade" => "an upgrade of the site now".to_owned(),
-        _ if label.starts_with("definition of ") => format!("the {label}"),
-        _ if ACRONYMS.iter().any(|acronym| label.starts_with(acronym)) => label.to_lowercase(),
-        _ => label.to_owned(),
-    }
 }
 
 #[cfg(test)]
@@ -335,16 +321,14 @@ mod tests {
     }
 
     #[test]
-    fn field_params_keep_their_released_spelling() {
-        let key = |label: &str| {
+    fn the_field_param_is_the_name_of_the_field() {
+        let field = |label: &str| {
             let rejection = Rejection::Invalid { field: label.to_owned(), why: String::new() };
             Problem::from(&rejection).params["field"].clone()
         };
-        assert_eq!(
-            ["VM name", "iSCSI target", "MAC address", "cloud-init settings", "kernel"].map(key),
-            ["vm name", "iscsi target", "nic mac", "first boot", "kernel"]
-        );
-        assert_eq!(["storage domain name", "VM", "NICs"].map(key), ["storage name", "vm", "nics"]);
+        let names = ["VM name", "MAC address", "cloud-init settings", "site upgrade"];
+        assert_eq!(names.map(field), names);
+        assert_eq!(field("definition of web"), "definition");
     }
 
     #[test]

@@ -13,7 +13,7 @@ import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { FormDialog } from "../components/form-dialog.tsx";
 
-const FIELDS = { name: ["vm name", "name-taken"] };
+const FIELDS = { name: ["VM name", "name-taken"] };
 
 export function CloneDialog({ row, close }: { row: VmRow; close: () => void }) {
   const catalog = useCatalog();

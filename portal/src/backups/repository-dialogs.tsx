@@ -17,7 +17,7 @@ import { Warnings } from "./warnings.tsx";
 
 const FIELDS = {
   name: ["repository name", "name", "name-taken"],
-  location: ["directory", "location", "S3 URL", "nfs server", "nfs path"],
+  location: ["directory", "location", "S3 URL", "NFS server", "NFS path"],
   region: ["region"],
   ca: ["CA certificate"],
   proxy: ["proxy"],

@@ -25,7 +25,7 @@ import { Warnings } from "./warnings.tsx";
 type Mode = Schema<"RestoreMode">;
 
 const MODES: readonly Mode[] = ["recreate", "copy", "overwrite", "lost"];
-const FIELDS = { name: ["vm name", "name-taken"] };
+const FIELDS = { name: ["VM name", "name-taken"] };
 
 /** The default mode is never `overwrite`, which destroys data. */
 function initialDraft(backup: Backup) {

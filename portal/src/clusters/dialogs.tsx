@@ -16,7 +16,7 @@ interface Props {
 }
 
 const SETTINGS_FIELDS = { name: ["cluster name", "name-taken"], description: ["description"] };
-const SCHEDULING_FIELDS = { cpu: ["cpu overcommit"] };
+const SCHEDULING_FIELDS = { cpu: ["CPU overcommit"] };
 const MIGRATION_FIELDS = {
   downtime_ms: ["migration downtime"],
   mib_per_second: ["migration bandwidth"],

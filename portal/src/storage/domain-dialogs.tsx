@@ -43,7 +43,7 @@ export function EditDomainDialog({ domain, ...dialogProps }: Props) {
       {...dialogProps}
       does={catalog.actions.save}
       request={body && warning !== null && !isCriticalWrong ? { method: "PATCH", path: domainPath(domain), body } : null}
-      fields={{ name: ["storage name", "name-taken"] }}
+      fields={{ name: ["storage domain name", "name-taken"] }}
     >
       {(errorOf) => (
         <>

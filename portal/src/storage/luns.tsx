@@ -17,7 +17,7 @@ import { parsePortals, PortalsField } from "./iscsi.tsx";
 type Lun = Schema<"LunView">;
 
 const LUN_LIST = "/v1/luns";
-const FIELDS = { name: ["name-taken", "lun name"], wwid: ["wwid"], portals: ["portal"], target: ["iscsi target"], user: ["chap user"] };
+const FIELDS = { name: ["name-taken", "LUN name"], wwid: ["wwid"], portals: ["portal"], target: ["iSCSI target"], user: ["CHAP user"] };
 
 export function LunTable() {
   const catalog = useCatalog();

@@ -22,12 +22,12 @@ const NAMES_SHOWN = 20;
 const CEPH_MONITOR_PORT = 6789;
 
 const FIELDS = {
-  name: ["storage name", "name-taken:Domain"],
+  name: ["storage domain name", "name-taken:Domain"],
   portals: ["portal", "address"],
-  target: ["iscsi target", "why:iscsi-login-failed"],
-  user: ["chap user"],
+  target: ["iSCSI target", "why:iscsi-login-failed"],
+  user: ["CHAP user"],
   luns: ["lun"],
-  path: ["directory", "nfs", "nfs server", "nfs path", "ceph path"],
+  path: ["directory", "nfs", "NFS server", "NFS path", "Ceph path"],
   monitors: ["monitor"],
   client: ["ceph client"],
   fileSystem: ["ceph file system"],

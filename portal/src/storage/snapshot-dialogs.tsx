@@ -20,7 +20,7 @@ export type VmSnapshots = Schema<"VmSnapshots">;
 type Original = { vm: string } | { snapshot: { vm: string; snapshot: string } };
 
 const FIELDS = {
-  ...Object.fromEntries(["Snapshot", "snapshot", "Template", "template", "Vm", "vm"].map((noun) => [`${noun} name`, "name"])),
+  ...Object.fromEntries(["Snapshot", "snapshot", "Template", "template", "Vm", "VM"].map((noun) => [`${noun} name`, "name"])),
   note: "note",
   Domain: "storage",
 };

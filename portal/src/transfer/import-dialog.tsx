@@ -205,5 +205,5 @@ function Summary({ definition, notices }: { definition: Definition; notices: rea
 function isMacConflict(error: Error): boolean {
   if (!(error instanceof ApiError)) return false;
   const { params = {} } = error.problem;
-  return error.code === "mac-in-use" || params.field === "nic mac" || params["why.code"] === "nic-listed-twice";
+  return error.code === "mac-in-use" || params.field === "MAC address" || params["why.code"] === "nic-listed-twice";
 }

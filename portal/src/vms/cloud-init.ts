@@ -24,7 +24,7 @@ export const CLOUD_INIT_FIELDS = {
   dns: "dns",
   "dns search": "dnsSearch",
   "user data": "userData",
-  "first boot": "ipConfig",
+  "cloud-init settings": "ipConfig",
 } as const;
 
 export function cloudInitDraft(firstBoot: FirstBoot | null | undefined, dnsSearch: readonly string[] = []): CloudInitDraft {

@@ -155,7 +155,7 @@ export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context
 
 /** The fields that the forms for a new and an existing VM share. */
 export const VM_FIELDS = {
-  "vm name": "name",
+  "VM name": "name",
   "Vm name": "name",
   memory: "memoryGib",
   "memory quota": "memoryGib",
@@ -179,11 +179,11 @@ export const fieldsOf = (draft: NewVmDraft) => ({
   size: "sizeGib",
   "storage quota": "sizeGib",
   "disk bus": "bus",
-  "uefi variables": "firmware",
+  "UEFI variables": "firmware",
   Cluster: "cluster",
   Network: "nic",
   NIC: "nic",
-  nics: "nic",
-  "nic bridge": "nic",
+  NICs: "nic",
+  "NIC bridge": "nic",
   address: "nic",
 });

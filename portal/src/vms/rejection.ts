@@ -47,7 +47,7 @@ export function subjectOf(error: Error): string {
   const { field, noun = "", resource = "", why = "" } = error.problem.params ?? {};
   if (error.code === "name-taken") return `${noun} name`;
   if (error.code === "quota-exceeded") return `${resource} quota`;
-  if (field === "first boot") return CLOUD_INIT_SUBJECTS.find(([pattern]) => pattern.test(why))?.[1] ?? field;
+  if (field === "cloud-init settings") return CLOUD_INIT_SUBJECTS.find(([pattern]) => pattern.test(why))?.[1] ?? field;
   return field ?? noun;
 }
 

@@ -139,7 +139,8 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     // The user may not be allowed to list the VM that has the address.
     if let Err(Failure::Client(ClientError::Problem(problem))) = &result
         && (problem.code() == "mac-in-use"
-            || problem.param("field") == Some("nic mac")
+            // A host of 0.4 uses the second name.
+            || matches!(problem.param("field"), Some("MAC address" | "nic mac"))
             || problem.param("why.code") == Some("nic-listed-twice"))
     {
         output::warn(site::UNIQUE_ADVICE);
