@@ -32,6 +32,7 @@ export function BackupTasks() {
 /** A copy job runs in each maintenance that applies the retention. */
 function taskTitle({ work, repository }: BackupTask, hasCopyJob: boolean, texts: Catalog["backups"]): string {
   if ("backup" in work) return texts.backUpTo(work.backup.vm_name, repository);
+  if ("object_backup" in work) return texts.backUpTo(work.object_backup.name, repository);
   const { verify, expire, prune } = work.maintain;
   if (verify) return texts.maintenanceOf[prune ? "both" : "verify"](repository);
   if (prune) return texts.maintenanceOf.prune(repository);

@@ -8,8 +8,8 @@ import type { Schema } from "../schemas.ts";
 
 export type OverlayNetwork = Extract<NetworkView, { kind: "overlay" }>;
 
-/** Includes layer 2 overlays. Their `uplink` names a tunnel for old clients, and is not shown. */
-export type PhysicalNetwork = Extract<NetworkView, { kind: "physical" }>;
+/** Includes layer 2 overlays. Their `uplink` names a tunnel, and is not shown. */
+export type PhysicalNetwork = Extract<NetworkView, { kind: "physical" | "layer2" }>;
 
 export type NetworkView = Schema<"NetworkView">;
 
@@ -17,7 +17,7 @@ export const NETWORK_KINDS = ["overlay", "layer2", "physical"] as const;
 
 export type NetworkKind = (typeof NETWORK_KINDS)[number];
 
-/** The API reports a layer 2 overlay as a physical network, because released clients know only two kinds. */
+/** A host of 0.4 reports a layer 2 overlay as a physical network. */
 export const kindOf = (network: NetworkView): NetworkKind => (network.layer2 ? "layer2" : network.kind);
 
 /** Both bounds are included. */

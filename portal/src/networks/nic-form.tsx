@@ -64,7 +64,7 @@ export function AttachmentFields(props: Props) {
           ]}
         />
       )}
-      {selected?.kind === "physical" && (
+      {selected && selected.kind !== "overlay" && (
         <Choice
           label={texts.profile}
           value={nic.profile}

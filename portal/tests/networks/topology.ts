@@ -43,7 +43,7 @@ test("a layer 2 overlay is created and edited without a VLAN, an uplink or a flo
   const { page, context, dialog, consoleErrors } = await open("/networks");
   const settings = () => {
     const network = showNetwork("wire");
-    return [network.layer2, network.mtu, network.kind === "physical" && network.required];
+    return [network.layer2, network.mtu, network.kind === "layer2" && network.required];
   };
   await button(page, "Create network").click();
   // The input for another kind must not be sent.

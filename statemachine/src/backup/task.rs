@@ -15,16 +15,47 @@ use crate::view::is_up;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupTask {
     pub repository: String,
+    #[schema(value_type = BackupWorkView)]
     pub work: BackupWork,
     pub ordered_ms: u64,
     pub phase: BackupPhase,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupWork {
     Backup { vm: VmId, vm_name: String, schedule: Option<String> },
     Maintain(Maintenance),
+}
+
+// `BackupWork` in responses. Events have the stored form, which is a subset, so both share one schema.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = BackupWork)]
+pub enum BackupWorkView {
+    Backup {
+        vm: VmId,
+        vm_name: String,
+        schedule: Option<String>,
+    },
+    Maintain(Maintenance),
+    /// The backup of a template or a disk.
+    ObjectBackup {
+        name: String,
+        schedule: Option<String>,
+    },
+}
+
+impl From<&BackupWork> for BackupWorkView {
+    fn from(work: &BackupWork) -> BackupWorkView {
+        match work.clone() {
+            BackupWork::Backup { vm_name, schedule, .. } if work.is_of_object() => {
+                BackupWorkView::ObjectBackup { name: vm_name, schedule }
+            }
+            BackupWork::Backup { vm, vm_name, schedule } => BackupWorkView::Backup { vm, vm_name, schedule },
+            BackupWork::Maintain(maintenance) => BackupWorkView::Maintain(maintenance),
+        }
+    }
 }
 
 /// The steps run in the order of the fields.
@@ -134,8 +165,8 @@ impl BackupWork {
         if let BackupWork::Backup { vm, .. } = self { Some(*vm) } else { None }
     }
 
-    /// Whether it is the backup of a [`super::BackupObject`]. Released clients know no other variant, so such a backup
-    /// has the object's name and the nil UUID, which no VM can have.
+    /// Whether it is the backup of a [`super::BackupObject`]. Such a backup is stored with the object's name and the
+    /// nil UUID, which no VM can have.
     pub fn is_of_object(&self) -> bool {
         self.vm().is_some_and(|vm| vm.0.is_nil())
     }

@@ -1,7 +1,6 @@
 //! Routers, layer 2 overlays, further addresses and port ranges through the CLI. The kernel's part is tested in
 //! `overlay`.
 
-use hostd_api::network::NetworkDetails;
 use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
 
@@ -113,8 +112,7 @@ fn a_layer_2_overlay_takes_only_its_own_settings_with_tun() {
     site.create_network("lab --layer2");
     let lab = site.network("lab");
     assert_eq!((&lab["mtu"], &lab["layer2"]), (&json!(1386), &json!({"encrypted": false})));
-    let released: NetworkDetails = serde_json::from_value(lab).unwrap();
-    assert!(released.network.physical().is_some_and(|it| it.is_layer2_overlay()));
+    assert_eq!(lab["kind"], "layer2");
     site.assert_prints(
         "network show lab",
         &["kind: layer 2 overlay", "encrypted: no", "profile: default: filter none"],

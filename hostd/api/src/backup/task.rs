@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use statemachine::backup::{BackupOutcome, BackupPhase, BackupWork, MaintenanceResult, StoredBackup};
+use statemachine::backup::{BackupOutcome, BackupPhase, BackupWork, BackupWorkView, MaintenanceResult, StoredBackup};
 use statemachine::reasons;
 use statemachine::storage::Progress;
 use statemachine::{Seq, State};
@@ -49,7 +49,7 @@ pub struct BackupCreate {
 pub struct BackupTaskView {
     pub id: u64,
     pub repository: String,
-    pub work: BackupWork,
+    pub work: BackupWorkView,
     #[schema(value_type = String, format = DateTime)]
     pub ordered: Timestamp,
     pub status: JobStatus,
@@ -72,7 +72,7 @@ impl BackupTaskView {
         let view = |repository: &String, work: &BackupWork, ordered_ms, status| BackupTaskView {
             id: id.0,
             repository: repository.clone(),
-            work: work.clone(),
+            work: work.into(),
             ordered: time::of_ms(ordered_ms),
             status,
             host: None,
@@ -135,5 +135,21 @@ fn damage(result: &MaintenanceResult) -> Option<String> {
             Some(problem) => reasons::backups_damaged_with_cause(&problem),
             None => reasons::BACKUPS_DAMAGED.to_owned(),
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_backup_of_a_template_or_disk_has_its_own_kind() {
+        let stored = |vm: &str| json!({"backup": {"vm": vm, "vm_name": "base", "schedule": null}});
+        let view = |vm| json!(BackupWorkView::from(&serde_json::from_value::<BackupWork>(stored(vm)).unwrap()));
+        let (nil, vm) = ("00000000-0000-0000-0000-000000000000", "00000000-0000-4000-8000-000000000012");
+        assert_eq!(view(nil), json!({"object_backup": {"name": "base", "schedule": null}}));
+        assert_eq!(view(vm), stored(vm));
     }
 }

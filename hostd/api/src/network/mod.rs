@@ -155,6 +155,7 @@ pub struct NetworkView {
 pub enum NetworkKind {
     Overlay(OverlayView),
     Physical(PhysicalView),
+    Layer2(PhysicalView),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

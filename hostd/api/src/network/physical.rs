@@ -28,7 +28,8 @@ pub struct PhysicalView {
 }
 
 impl PhysicalView {
-    /// Its uplink is then a tunnel, whose name no interface can have.
+    /// A host of 0.4 gives a layer 2 overlay the kind `physical`. Its uplink is a tunnel, whose name no interface can
+    /// have.
     pub fn is_layer2_overlay(&self) -> bool {
         self.uplink.as_ref().is_some_and(|uplink| uplink.starts_with("vxlan:"))
     }
@@ -158,7 +159,9 @@ pub(super) fn view(state: &State, name: &str, network: &PhysicalNetwork) -> Netw
         required: network.required,
         profiles: network.profiles.clone(),
     };
-    let (kind, problems) = (NetworkKind::Physical(physical), problems.chain(super::paths::of_network(state, name)));
+    let kind =
+        if network.is_layer2_overlay() { NetworkKind::Layer2(physical) } else { NetworkKind::Physical(physical) };
+    let problems = problems.chain(super::paths::of_network(state, name));
     NetworkView { name: name.to_owned(), mtu: network.mtu, kind, problems: problems.collect() }
 }
 

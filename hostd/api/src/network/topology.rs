@@ -19,7 +19,7 @@ pub struct FullNetworkView {
     #[serde(flatten)]
     pub kind: NetworkKind,
     pub problems: Vec<NetworkProblem>,
-    /// Only for a layer 2 overlay. Its `kind` is `physical`, and its `uplink` names a tunnel instead of an interface.
+    /// Only for the kind `layer2`, whose `uplink` names a tunnel instead of an interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub layer2: Option<Layer2View>,

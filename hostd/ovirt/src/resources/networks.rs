@@ -63,7 +63,10 @@ pub(super) fn is_for_vms(network: &Value) -> bool {
 }
 
 fn render(view: &FullNetworkView) -> Value {
-    let physical = if let NetworkKind::Physical(physical) = &view.kind { Some(physical) } else { None };
+    let physical = match &view.kind {
+        NetworkKind::Physical(physical) | NetworkKind::Layer2(physical) => Some(physical),
+        NetworkKind::Overlay(_) => None,
+    };
     // An overlay has no profiles, but a NIC needs one.
     let profiles = physical.map_or(json!({Nic::DEFAULT_PROFILE: {"filter": NicFilter::Mac}}), |it| json!(it.profiles));
     let is_isolated = |name: &String| view.profile_options.get(name).is_some_and(|it| it.isolated);

@@ -5,7 +5,7 @@ use hostd_api::backup::{
     LiveRestoreStatus, ObjectBackupStatus, RecoveryKey, RepositoryView,
 };
 use hostd_api::read::{Item, List};
-use statemachine::backup::{BackupObject, BackupRetention, BackupTiming, BackupWork, RepositoryLocation};
+use statemachine::backup::{BackupObject, BackupRetention, BackupTiming, BackupWorkView, RepositoryLocation};
 use statemachine::storage::{MIB, format_size};
 
 use super::fields::{interval, moment};
@@ -236,11 +236,13 @@ pub fn backup_objects(objects: &[ObjectBackupStatus]) -> String {
 
 pub fn backup_work(task: &BackupTaskView) -> String {
     match &task.work {
-        BackupWork::Backup { vm_name, .. } => format!("back up {vm_name} to {}", task.repository),
-        BackupWork::Maintain(it) if it.verify.is_none() && !it.expire && !it.prune => {
+        BackupWorkView::Backup { vm_name: name, .. } | BackupWorkView::ObjectBackup { name, .. } => {
+            format!("back up {name} to {}", task.repository)
+        }
+        BackupWorkView::Maintain(it) if it.verify.is_none() && !it.expire && !it.prune => {
             format!("read one backup in {}", task.repository)
         }
-        BackupWork::Maintain(it) => {
+        BackupWorkView::Maintain(it) => {
             let steps = [(it.verify.is_some(), "verify"), (it.expire, "expire"), (it.prune, "prune")];
             let steps: Vec<_> = steps.into_iter().filter_map(|(is_on, step)| is_on.then_some(step)).collect();
             format!("{} {}", steps.join(", "), task.repository)
@@ -250,16 +252,20 @@ pub fn backup_work(task: &BackupTaskView) -> String {
 
 /// Empty unless the task has succeeded.
 pub fn backup_result(task: &BackupTaskView) -> String {
+    // A host of 0.4 gives the backup of a template or a disk the nil UUID.
+    let is_of_vm = matches!(&task.work, BackupWorkView::Backup { vm, .. } if !vm.0.is_nil());
     match (&task.work, &task.stored, &task.maintained) {
-        (BackupWork::Backup { vm_name, .. }, Some(it), _) => format!(
-            "backup {} of {}{vm_name} is complete: {} read, {} added{}",
-            short_backup_id(&it.id),
-            if task.work.is_of_object() { "" } else { "VM " },
-            format_size(it.read_bytes),
-            format_size(it.added_bytes),
-            it.full_read_reason.as_ref().map(|why| format!(" ({why})")).unwrap_or_default()
-        ),
-        (BackupWork::Maintain(work), _, Some(it)) => {
+        (BackupWorkView::Backup { vm_name: name, .. } | BackupWorkView::ObjectBackup { name, .. }, Some(it), _) => {
+            format!(
+                "backup {} of {}{name} is complete: {} read, {} added{}",
+                short_backup_id(&it.id),
+                if is_of_vm { "VM " } else { "" },
+                format_size(it.read_bytes),
+                format_size(it.added_bytes),
+                it.full_read_reason.as_ref().map(|why| format!(" ({why})")).unwrap_or_default()
+            )
+        }
+        (BackupWorkView::Maintain(work), _, Some(it)) => {
             let results = [
                 work.verify.map(|_| match it.verified_bytes {
                     0 => "structure checked, no damage".to_owned(),

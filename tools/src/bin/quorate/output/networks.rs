@@ -19,7 +19,9 @@ impl Show for List<FullNetworkView> {
         for network in &self.items {
             let (overlay, physical) = match &network.kind {
                 NetworkKind::Overlay(overlay) => (Some(overlay), None),
-                NetworkKind::Physical(physical) => (None, network.layer2.is_none().then_some(physical)),
+                NetworkKind::Physical(physical) | NetworkKind::Layer2(physical) => {
+                    (None, network.layer2.is_none().then_some(physical))
+                }
             };
             table.row(vec![
                 network.name.clone(),
@@ -57,7 +59,9 @@ impl Show for NetworkWithVfs {
                 overlay_fields(&mut fields, overlay);
                 routing_fields(&mut fields, &self.network.item);
             }
-            NetworkKind::Physical(physical) => physical_fields(&mut fields, network, physical, &self.vf_mappings),
+            NetworkKind::Physical(physical) | NetworkKind::Layer2(physical) => {
+                physical_fields(&mut fields, network, physical, &self.vf_mappings)
+            }
         }
         for problem in &network.problems {
             fields.field("problem", format!("host {}: {}", problem.host_name, problem.message));
@@ -231,6 +235,8 @@ fn nic_table(nics: &[NicView]) -> String {
 fn kind(network: &FullNetworkView) -> &'static str {
     match network.kind {
         NetworkKind::Overlay(_) => "overlay",
+        NetworkKind::Layer2(_) => "layer 2 overlay",
+        // As a host of 0.4 reports it.
         NetworkKind::Physical(_) if network.layer2.is_some() => "layer 2 overlay",
         NetworkKind::Physical(_) => "physical",
     }
