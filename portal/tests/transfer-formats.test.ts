@@ -92,6 +92,7 @@ test("manifests are verified in the spellings of VMware, VirtualBox, OpenSSL and
     `SHA1 (a (1).vmdk) = ${hex("sha1").toUpperCase()}\r\n`,
     `SHA2-512(./a (1).vmdk)= ${hex("sha512")}`,
     Buffer.from(`\ufeffSHA256(a (1).vmdk)= ${hex("sha256")}\r\n`, "utf16le"),
+    Buffer.from(`\ufeffSHA256(a (1).vmdk)= ${hex("sha256")}\r\n`, "utf16le").swap16(),
   ];
   for (const manifest of manifests) {
     assert.equal(await outcome(manifest, data), "accepted");

@@ -11,6 +11,7 @@ import { RequestError } from "../components/request-error.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import { readText } from "../text-file.ts";
 
 const PATH = "/v1/site/certificate";
 const MAX_FILE_BYTES = 256 << 10;
@@ -100,12 +101,6 @@ function UploadDialog({ title, close }: { title: string; close: () => void }) {
   );
 }
 
-/** Windows PowerShell writes UTF-16. */
-async function textOf(file: File): Promise<string> {
-  const bytes = new Uint8Array(await file.arrayBuffer());
-  return new TextDecoder(bytes[0] === 0xff && bytes[1] === 0xfe ? "utf-16le" : "utf-8").decode(bytes);
-}
-
 function PemFile({ label, help, change }: { label: string; help: string; change: (text: string | null) => void }) {
   const texts = useCatalog().siteCertificate;
   const id = useId();
@@ -114,7 +109,7 @@ function PemFile({ label, help, change }: { label: string; help: string; change:
     const isTooLarge = file !== undefined && file.size > MAX_FILE_BYTES;
     change(null);
     setError(isTooLarge ? texts.tooLarge : null);
-    if (file && !isTooLarge) textOf(file).then(change, () => setError(texts.unreadable));
+    if (file && !isTooLarge) readText(file).then(change, () => setError(texts.unreadable));
   };
   return (
     <div className="pem-file">

@@ -1,5 +1,6 @@
 // The disk sizes that an OVF declares. Without a manifest, only they reveal a truncated raw image.
 
+import { decodeText } from "../text-file.ts";
 import { TransferError } from "./errors.ts";
 import type { Source } from "./source.ts";
 
@@ -21,7 +22,7 @@ function elementsOf(xml: string, name: string): Map<string | undefined, string |
 /** Returns nothing unless the capacity is a number of bytes, or of a power of two. */
 export function capacityOf(source: Source, file: string | null): Capacity | undefined {
   if (!source.isOvf || file === null) return undefined;
-  const xml = new TextDecoder().decode(Uint8Array.from(atob(source.definitionBase64), (char) => char.charCodeAt(0)));
+  const xml = decodeText(Uint8Array.from(atob(source.definitionBase64), (char) => char.charCodeAt(0)));
   const reference = elementsOf(xml, "File").find((it) => it.get("href") === file);
   const disk = elementsOf(xml, "Disk").find((it) => it.get("fileRef") === (reference?.get("id") ?? file));
   const unit = /^byte(?:\s*\*\s*2\^(\d+))?$/.exec(disk?.get("capacityAllocationUnits") ?? "byte");

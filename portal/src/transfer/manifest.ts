@@ -3,7 +3,8 @@
 import { sha1 } from "@noble/hashes/legacy.js";
 import { sha256, sha512 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
-import { bytesOf, hasMagic } from "./bytes.ts";
+import { readText } from "../text-file.ts";
+import { bytesOf } from "./bytes.ts";
 import { TransferError } from "./errors.ts";
 
 const READ_BYTES = 4 << 20;
@@ -23,9 +24,8 @@ const withoutDot = (path: string) => path.replace(/^(\.\/)+/, "");
 
 /** VMware writes `SHA256(NAME)= HEX`, VirtualBox `SHA1 (NAME) = HEX`, OpenSSL 3 `SHA2-256`, and PowerShell UTF-16. */
 export async function readManifest(content: Blob): Promise<ManifestEntry[]> {
-  const bytes = await bytesOf(content.slice(0, MANIFEST_MAX_BYTES));
-  const encoding = hasMagic(bytes, "\xff\xfe") ? "utf-16le" : hasMagic(bytes, "\xfe\xff") ? "utf-16be" : "utf-8";
-  const lines = new TextDecoder(encoding).decode(bytes).matchAll(/^([^(\r\n]*)\((.*)\)(.*)$/gm);
+  const text = await readText(content.slice(0, MANIFEST_MAX_BYTES));
+  const lines = text.matchAll(/^([^(\r\n]*)\((.*)\)(.*)$/gm);
   return [...lines].map(([, algorithm = "", file = "", checksum = ""]) => ({
     file: withoutDot(file),
     algorithm: algorithm.trim().toUpperCase().replace("SHA2-", "SHA"),

@@ -1,5 +1,6 @@
 // The files that the user has selected for an import: an OVA, or a definition with its images.
 
+import { decodeText } from "../text-file.ts";
 import { type Bytes, bytesOf } from "./bytes.ts";
 import { TransferError } from "./errors.ts";
 import { entriesFor, type ManifestEntry, readManifest, verify } from "./manifest.ts";
@@ -60,7 +61,7 @@ export async function openSource(files: readonly File[], signal: AbortSignal): P
   const manifestFile = findManifest(members, definition.path);
   const manifest = manifestFile ? await readManifest(manifestFile.content) : [];
   // Like the CLI, this accepts an edited envelope of another product, because editing is how users fix those.
-  if (new TextDecoder().decode(bytes).includes(NATIVE_NAMESPACE)) {
+  if (decodeText(bytes).includes(NATIVE_NAMESPACE)) {
     await verify(definition.content, entriesFor(manifest, "vm.ovf"), [], signal);
   }
   const [isOvf, hasManifest] = [/\.ovf$/i.test(definition.path), manifestFile !== undefined];
