@@ -3,8 +3,8 @@
 mod filter;
 mod since;
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -94,14 +94,8 @@ async fn export(context: &Context, path: &Path) -> Result<(), Failure> {
 /// Verifies the hash chain. Each batch contains the hash of its predecessor, so a modified, missing or inserted batch
 /// breaks it.
 fn verify(context: &Context, path: &Path) -> Result<(), Failure> {
-    let bytes = fs::read(path).map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))?;
-    let mut chain = Chain::default();
-    let taken = chain.take(&bytes).map_err(|why| Failure::OperationFailed(format!("{}: {why}", path.display())))?;
-    if taken < bytes.len() || chain.count == 0 {
-        let why = format!("{}: the last {} bytes are not a complete batch", path.display(), bytes.len() - taken);
-        return Err(Failure::OperationFailed(why));
-    }
-    let Chain { first, head, count } = chain;
+    let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+    let Chain { first, head, count } = read_chain(file, path)?;
     let begins = match first {
         Seq(1) => "from the start of the log".to_owned(),
         first => format!("from seq {first} (earlier batches are not included)"),
@@ -113,6 +107,25 @@ fn verify(context: &Context, path: &Path) -> Result<(), Failure> {
         &serde_json::json!({"batches": count, "first": first, "seq": head.seq, "hash": head.hash.to_string()}),
         &sentence,
     )
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> Failure {
+    Failure::Local(format!("cannot read {}: {error}", path.display()))
+}
+
+/// Reads in chunks, because an export has no size limit.
+fn read_chain(mut export: impl Read, path: &Path) -> Result<Chain, Failure> {
+    const CHUNK_BYTES: u64 = 1 << 20;
+    let corrupt = |why: String| Failure::OperationFailed(format!("{}: {why}", path.display()));
+    let (mut chain, mut pending) = (Chain::default(), Vec::new());
+    while export.by_ref().take(CHUNK_BYTES).read_to_end(&mut pending).map_err(|error| unreadable(path, &error))? > 0 {
+        let taken = chain.take(&pending).map_err(corrupt)?;
+        pending.drain(..taken);
+    }
+    match pending.is_empty() && chain.count > 0 {
+        true => Ok(chain),
+        false => Err(corrupt(format!("the last {} bytes are not a complete batch", pending.len()))),
+    }
 }
 
 /// A verified run of consecutive batches.
@@ -229,6 +242,12 @@ mod tests {
         assert_eq!(parse_query("quorate events --follow").from, Some(StartFrom::Now));
         assert_eq!(parse_query("quorate events --after c").from, None);
         assert_eq!(parse_query("quorate events --follow --from state").from, Some(StartFrom::State));
+    }
+
+    #[test]
+    fn endless_input_is_rejected_at_its_first_invalid_batch() {
+        let error = read_chain(io::repeat(0), Path::new("site.log")).unwrap_err().to_string();
+        assert!(error.contains("site.log: after seq "), "{error}");
     }
 
     #[test]
