@@ -8,7 +8,7 @@
 //! that a reader has consumed. Each remaining node either matches the reader's table of irrelevant settings, which
 //! gives a reason for every entry, or becomes a notice. Start reading at `tree/mod.rs` and `model.rs`.
 //!
-//! The crate does no I/O. Its callers decide where the disks are stored.
+//! The crate does no I/O. Its callers decide where the disks are stored. They read their own YAML with [`yaml`] too.
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
@@ -24,6 +24,7 @@ mod tree;
 mod values;
 mod vmware;
 mod vmx;
+pub mod yaml;
 
 #[cfg(test)]
 mod tests;

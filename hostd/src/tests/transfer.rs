@@ -52,8 +52,8 @@ async fn deeply_nested_definitions_are_rejected_without_exhausting_the_stack() {
         (format!("<domain>{}{}</domain>", "<a>".repeat(60_000), "</a>".repeat(60_000)), "more than 128 levels"),
         (format!("<domain>{}{}</domain>", "<a>".repeat(200_000), "</a>".repeat(200_000)), "too deeply nested"),
         (
-            format!("apiVersion: kubevirt.io/v1\nkind: VirtualMachine\nx: {}", "[".repeat(1 << 20)),
-            "1000 nested brackets",
+            format!("apiVersion: kubevirt.io/v1\nkind: VirtualMachine\nx: {}", "[\"]\",".repeat(1 << 18)),
+            "more than 128 levels",
         ),
     ] {
         let rejected = preview(&host, &content, json!({})).await;

@@ -14,7 +14,7 @@ pub(super) const MAX_NAME_BYTES: usize = 320;
 pub(super) const MAX_VALUE_BYTES: usize = 4096;
 /// Bounds the notices: each node may become one, which has the node's whole path.
 const MAX_EXPANDED_BYTES: usize = 32 << 20;
-pub(super) const BYTES_PER_NODE: usize = 64;
+const BYTES_PER_NODE: usize = 64;
 /// roxmltree compares each attribute of an element with all earlier ones.
 const MAX_ATTRIBUTES: usize = 256;
 /// roxmltree copies all namespaces in scope to each element that declares one.
