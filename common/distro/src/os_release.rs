@@ -33,12 +33,12 @@ impl Family {
 /// This host's os-release file, or an empty string if it has none.
 pub fn os_release() -> String {
     let bytes = fs::read("/etc/os-release").or_else(|_| fs::read("/usr/lib/os-release")).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).into_owned()
+    textfile::decode_lossy(&bytes)
 }
 
 /// The value that a shell would assign to `key`.
 pub fn os_release_value(text: &str, key: &str) -> Option<String> {
-    let mut lines = text.trim_start_matches('\u{feff}').lines().rev();
+    let mut lines = text.lines().rev();
     let mut chars = lines.find_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='))?.chars().peekable();
     let (mut value, mut quote) = (String::new(), None);
     while let Some(next) = chars.next() {
@@ -65,7 +65,7 @@ mod tests {
         for (text, family) in [
             ("VERSION_ID=\"13\"\nID=debian\n", Family::Debian),
             ("ID=linuxmint\nID_LIKE=\"ubuntu debian\"\n", Family::Debian),
-            ("\u{feff}ID=\"ol\"\r\n", Family::EnterpriseLinux),
+            ("ID=\"ol\"\r\n", Family::EnterpriseLinux),
             ("ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"\n", Family::EnterpriseLinux),
             ("#ID=debian\nID=\"sles\"\nID_LIKE=\"suse\"\n", Family::Other),
             ("", Family::Other),

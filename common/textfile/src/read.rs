@@ -1,8 +1,12 @@
 //! Reads files and pipes with a size limit.
 
+use std::fs::File;
 use std::io::{self, Read};
+use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
+
+use crate::decode;
 
 /// Reads `from` to its end. Fails if it has more than `max_bytes`.
 pub fn read(from: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
@@ -11,6 +15,24 @@ pub fn read(from: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
     match bytes.len() > max_bytes {
         true => Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("it is larger than {max_bytes} bytes"))),
         false => Ok(bytes),
+    }
+}
+
+/// Like [`read`], but decodes the bytes.
+pub fn read_text(from: impl Read, max_bytes: usize) -> io::Result<String> {
+    decode(&read(from, max_bytes)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// The caller adds the path to an error.
+pub fn read_text_file(path: &Path, max_bytes: usize) -> io::Result<String> {
+    read_text(File::open(path)?, max_bytes)
+}
+
+/// Like [`read_text_file`], but `-` is standard input.
+pub fn read_text_file_or_stdin(path: &Path, max_bytes: usize) -> io::Result<String> {
+    match path.as_os_str() == "-" {
+        true => read_text(io::stdin().lock(), max_bytes),
+        false => read_text_file(path, max_bytes),
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use statemachine::names;
-use textfile::{Cause, TextError};
+use textfile::TextError;
 use thiserror::Error;
 use vmm_control::channel::Compression;
 use vmm_control::firmware::FirmwareOverrides;
@@ -34,8 +34,6 @@ pub enum ConfigError {
     Parse { path: PathBuf, source: Box<toml::de::Error> },
     #[error("{path} lacks required settings; add:\n{lines}then run `systemctl restart hostd`")]
     Unset { path: PathBuf, lines: String },
-    #[error("{path} is not a valid hostd.toml: {cause}")]
-    Written { path: PathBuf, cause: Cause },
     #[error("cannot read {path}: {source}")]
     Text { path: PathBuf, source: TextError },
     #[error("{path}: {key} is invalid: {why}")]
@@ -473,15 +471,19 @@ impl Config {
 
     fn load_with<T>(path: &Path, parse: fn(&Path, &str) -> Result<T, ConfigError>) -> Result<T, ConfigError> {
         let bytes = std::fs::read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        let failed = |source| ConfigError::Text { path: path.to_owned(), source };
-        let text = textfile::decode(&bytes).map_err(failed)?;
-        let config = parse(path, text.as_str())?;
-        // Undecodable bytes are allowed in comments but not in values.
-        let values = toml::from_str::<toml::Table>(text.as_str()).map(|table| table.to_string()).unwrap_or_default();
-        match text.unreadable(&values) {
-            Some(why) => Err(failed(why.clone())),
-            None => Ok(config),
+        let error = match textfile::decode(&bytes) {
+            Ok(text) => return parse(path, &text),
+            Err(error) => error,
+        };
+        if matches!(error, TextError::InvalidUtf8 { .. }) {
+            // A comment in a legacy code page must not stop hostd, but such a value would be misread.
+            let text = textfile::decode_lossy(&bytes);
+            let values = toml::from_str::<toml::Table>(&text).map(|table| table.to_string()).unwrap_or_default();
+            if !values.contains(char::REPLACEMENT_CHARACTER) {
+                return parse(path, &text);
+            }
         }
+        Err(ConfigError::Text { path: path.to_owned(), source: error })
     }
 
     /// Parses a configuration as [`Config::load_unchecked`] does. `path` is used only in errors.
@@ -500,10 +502,7 @@ impl Config {
         });
         parsed.map_err(|mut source| {
             source.set_input(Some(text));
-            match textfile::cause(text) {
-                Some(cause) => ConfigError::Written { path: path.to_owned(), cause },
-                None => ConfigError::Parse { path: path.to_owned(), source: Box::new(source) },
-            }
+            ConfigError::Parse { path: path.to_owned(), source: Box::new(source) }
         })
     }
 
@@ -773,9 +772,9 @@ mod tests {
             assert_eq!(load(bytes).unwrap().name, "h1", "{bytes:?}");
         }
         let cases: [(&[u8], &str); 3] = [
-            ("name = “h1”\n".as_bytes(), "line 1 has the curly quotation mark “"),
+            ("name = “h1”\n".as_bytes(), "error at line 1"),
             (b"name = \"h1\"\naddress = \"192.0.2.10:7443\"\ndata_dir = \"/srv/J\xfcrgen\"\n", "line 3 is not UTF-8"),
-            (b"\x1f\x8b\x08\0", "gunzip"),
+            (b"\x1f\x8b\x08\0", "line 1 has a NUL byte"),
         ];
         for (bytes, expected) in cases {
             let error = load(bytes).unwrap_err().to_string();

@@ -39,17 +39,16 @@ struct WatchdogSection {
 /// Returns the configuration and what is wrong with the file. An error must not stop this service, because guests with
 /// a lease may be running.
 fn config(path: &Path) -> (Config, Option<String>) {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string());
-    let text = match bytes.and_then(|bytes| textfile::decode(&bytes).map_err(|error| error.to_string())) {
-        Ok(text) => text,
+    let text = match std::fs::read(path) {
+        Ok(bytes) => textfile::decode_lossy(&bytes),
         Err(error) => return (Config::default(), Some(format!("cannot read {}: {error}", path.display()))),
     };
-    match toml::from_str(text.as_str()) {
+    match toml::from_str(&text) {
         Ok(config) => (config, None),
         Err(error) => {
-            let before = error.span().and_then(|span| text.as_str().get(..span.start)).unwrap_or_default();
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             let (line, why) = (before.matches('\n').count() + 1, error.message().replace('\n', "; "));
-            (from_valid_lines(text.as_str()), Some(format!("cannot parse {}, line {line}: {why}", path.display())))
+            (from_valid_lines(&text), Some(format!("cannot parse {}, line {line}: {why}", path.display())))
         }
     }
 }

@@ -49,6 +49,7 @@ mod site_certificate;
 mod storage;
 mod supervision;
 mod tasks;
+mod text_files;
 mod totp;
 mod wait_results;
 mod witness;

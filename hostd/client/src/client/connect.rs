@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use hostd_api::{ApiToken, SecretText, token_text};
 use reqwest::{Certificate, Method, RequestBuilder, Url};
-use textfile::Text;
 
 use super::error::ClientError;
 use super::forward::ForwardedRequest;
@@ -159,7 +158,5 @@ fn builder() -> reqwest::ClientBuilder {
 }
 
 fn read_text(path: &Path) -> Result<String, ClientError> {
-    let failed = |source| ClientError::File { path: path.to_owned(), source };
-    let bytes = std::fs::File::open(path).and_then(|file| textfile::read(file, FILE_MAX_BYTES)).map_err(failed)?;
-    textfile::decode(&bytes).and_then(Text::whole).map_err(|error| failed(std::io::Error::other(error)))
+    textfile::read_text_file(path, FILE_MAX_BYTES).map_err(|source| ClientError::File { path: path.to_owned(), source })
 }

@@ -17,7 +17,7 @@ pub(crate) fn parse(body: &[u8], root: &str) -> Result<Value> {
     if body.len() > BODY_BYTES_MAX {
         return Err(Fault::new(413, format!("the request body has more than {BODY_BYTES_MAX} bytes")));
     }
-    let text = textfile::decode(body).and_then(textfile::Text::whole).map_err(invalid)?;
+    let text = textfile::decode(body).map_err(invalid)?;
     let text = text.trim();
     let mut tree = match text.chars().next() {
         None => Ok(Map::new().into()),
@@ -31,7 +31,7 @@ pub(crate) fn parse(body: &[u8], root: &str) -> Result<Value> {
 /// The content of the root element of an engine's XML response, which can be much larger than a request.
 pub fn parse_response(body: &[u8]) -> Result<Value> {
     let invalid = |why: String| Fault::new(502, format!("the response is not valid XML: {}", shortened(&why)));
-    let text = textfile::decode(body).and_then(textfile::Text::whole).map_err(|error| invalid(error.to_string()))?;
+    let text = textfile::decode(body).map_err(|error| invalid(error.to_string()))?;
     if text.trim().is_empty() {
         return Ok(Map::new().into());
     }

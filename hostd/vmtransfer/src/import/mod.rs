@@ -97,8 +97,7 @@ pub fn read_keeping(
 
 /// [`vmdef::disk_capacities`] for the content of a definition file.
 pub fn disk_capacities(bytes: Vec<u8>, selection: &Selection) -> BTreeMap<String, DiskCapacity> {
-    let bytes = text::in_declared_encoding(bytes);
-    textfile::decode(&bytes).map(|text| vmdef::disk_capacities(text.as_str(), selection)).unwrap_or_default()
+    text::decode(&bytes).map(|text| vmdef::disk_capacities(&text, selection)).unwrap_or_default()
 }
 
 fn convert(
@@ -107,30 +106,17 @@ fn convert(
     selection: &Selection,
     options: &ImportOptions,
 ) -> Result<Imported, String> {
-    let bytes = text::in_declared_encoding(bytes);
-    let text = textfile::decode(&bytes).map_err(|error| text::explain(&error, &bytes))?;
-    let source =
-        vmdef::read(text.as_str(), file_stem, selection).map_err(|why| match textfile::cause(text.as_str()) {
-            // XML parsers accept tabs, and name the other characters themselves.
-            Some(cause) if matches!(why, vmdef::Error::Syntax { format, .. } if format != "XML") => {
-                format!("{why} ({cause})")
-            }
-            _ => why.to_string(),
-        })?;
+    let text = text::decode(&bytes)?;
+    let source = vmdef::read(&text, file_stem, selection).map_err(|error| error.to_string())?;
     // This parses the XML again, so it must come after the limits of `vmdef`.
-    let saved = native::saved_definition(text.as_str())?;
+    let saved = native::saved_definition(&text)?;
     // Without an upload, a VM with direct kernel boot is read like another product's, and its kernel is reported.
     let is_usable =
         |saved: &VmCreate| !options.conversion.force_bios && (options.upload || saved.spec.kernel.is_none());
     if let Some(saved) = saved.filter(is_usable) {
         return native::restore(saved, options);
     }
-    // Undecodable bytes are tolerated in comments and descriptions, but not in the values that are imported.
-    let values = format!("{:?}", SourceVm { notices: Vec::new(), ..source.clone() });
-    match text.unreadable(&values) {
-        Some(why) => Err(text::explain(why, &bytes)),
-        None => from_source(source, options),
-    }
+    from_source(source, options)
 }
 
 fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported, String> {

@@ -31,26 +31,28 @@ fn encoding_of(label: &str) -> Option<&'static Encoding> {
     Encoding::for_label(known.as_bytes()).filter(|it| it.is_ascii_compatible())
 }
 
-/// Converts a file that declares a legacy encoding to UTF-8. Valid UTF-8 stays as it is, because editors that convert a
-/// file do not update its declaration.
-pub(super) fn in_declared_encoding(bytes: Vec<u8>) -> Vec<u8> {
-    let declared = || {
-        let encoding = encoding_of(declared_encoding(&bytes)?)?;
-        let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes)?;
-        std::str::from_utf8(&bytes).is_err().then(|| text.into_owned().into_bytes())
+/// Decodes a definition. A declared legacy encoding applies only to a file that is not valid UTF-8, because editors that
+/// convert a file do not update its declaration.
+pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
+    let error = match textfile::decode(bytes) {
+        Ok(text) => return Ok(text),
+        Err(error) => error,
     };
-    declared().unwrap_or(bytes)
+    let declared = declared_encoding(bytes).filter(|label| !label.to_ascii_lowercase().starts_with("utf"));
+    match (&error, declared) {
+        (TextError::Nul { .. }, _) => Err(format!("{error}; {DISK_IMAGE_ADVICE}")),
+        (TextError::InvalidUtf8 { line }, Some(label)) => decode_as(label, bytes).ok_or_else(|| {
+            format!(
+                "line {line} is not UTF-8, and the file cannot be decoded in its declared encoding {label}; save it as \
+                 UTF-8, in an editor or with `iconv -f {label} -t UTF-8`"
+            )
+        }),
+        _ => Err(error.to_string()),
+    }
 }
 
-/// Explains why `bytes`, a result of [`in_declared_encoding`], cannot be decoded.
-pub(super) fn explain(error: &TextError, bytes: &[u8]) -> String {
-    let declared = declared_encoding(bytes).filter(|label| !label.to_ascii_lowercase().starts_with("utf"));
-    match (error, declared) {
-        (TextError::NotText, _) => format!("{error}; {DISK_IMAGE_ADVICE}"),
-        (TextError::CodePage { line, .. }, Some(label)) => format!(
-            "line {line} is not UTF-8, and the file cannot be decoded in its declared encoding {label}; save it as \
-             UTF-8, in an editor or with `iconv -f {label} -t UTF-8`"
-        ),
-        _ => error.to_string(),
-    }
+fn decode_as(label: &str, bytes: &[u8]) -> Option<String> {
+    let utf8 = encoding_of(label)?.decode_without_bom_handling_and_without_replacement(bytes)?;
+    // This normalizes the line endings.
+    textfile::decode(utf8.as_bytes()).ok()
 }

@@ -20,16 +20,13 @@ pub fn write_plan(plan: &SiteImportPlan) -> String {
 /// Reads YAML or JSON. The caller adds the name of the file to an error.
 pub fn read_plan(bytes: &[u8]) -> Result<SiteImportPlan> {
     let invalid = Error::Failed;
-    let text = textfile::decode(bytes).and_then(textfile::Text::whole).map_err(|error| invalid(error.to_string()))?;
+    let text = textfile::decode(bytes).map_err(|error| invalid(error.to_string()))?;
     if text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#')) {
         return Err(invalid("the file is empty; delete it, and run `plan`".to_owned()));
     }
     // YAML does not allow all of JSON, such as indentation by tabs.
-    let parsed = serde_json::from_str(&text).or_else(|_| serde_norway::from_str(&text));
-    let plan = parsed.map_err(|error| match textfile::cause(&text) {
-        Some(cause) => invalid(format!("{error}; {cause}")),
-        None => invalid(error.to_string()),
-    })?;
+    let parsed = serde_json::from_str(&text).or_else(|_| vmdef::yaml::from_str(&text));
+    let plan = parsed.map_err(|error| invalid(error.to_string()))?;
     check(&plan).map(|()| plan)
 }
 

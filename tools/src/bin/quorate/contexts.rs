@@ -15,6 +15,7 @@ use crate::exit::Failure;
 
 /// The name that selects the Unix socket.
 pub const LOCAL: &str = "local";
+const FILE_MAX_BYTES: usize = 1 << 20;
 
 /// The directory of the user's contexts.
 pub struct Contexts(PathBuf);
@@ -56,7 +57,7 @@ impl Contexts {
 
     pub fn current(&self) -> Result<String, Failure> {
         let path = self.0.join("current");
-        match fs::read_to_string(&path) {
+        match textfile::read_text_file(&path, FILE_MAX_BYTES) {
             Ok(name) => Ok(name.trim().to_owned()),
             // A service account may have a home directory that it cannot enter.
             Err(_) if !path.exists() => Ok(LOCAL.to_owned()),
@@ -136,7 +137,7 @@ impl Contexts {
 
 fn connection_in(directory: &Path) -> Result<Connection, Failure> {
     let path = directory.join("servers");
-    let text = fs::read_to_string(&path).map_err(failure("read", &path))?;
+    let text = textfile::read_text_file(&path, FILE_MAX_BYTES).map_err(failure("read", &path))?;
     let server: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
     // Without a server, commands would go to this host's own site.
     if server.is_empty() {

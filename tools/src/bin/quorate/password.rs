@@ -1,7 +1,6 @@
 //! Reads passwords from a file or the terminal. Command-line arguments are visible to all local users, so they never
 //! carry one.
 
-use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
@@ -15,12 +14,7 @@ const MAX_BYTES: usize = 4096;
 /// Reads the first line of `path`, in any supported text encoding; `-` is standard input.
 pub fn read(path: &Path) -> Result<SecretText, Failure> {
     let failed = |error: String| Failure::Local(format!("cannot read the password from {}: {error}", path.display()));
-    let bytes = match path == Path::new("-") {
-        true => textfile::read(io::stdin().lock(), MAX_BYTES),
-        false => File::open(path).and_then(|file| textfile::read(file, MAX_BYTES)),
-    };
-    let bytes = bytes.map_err(|error| failed(error.to_string()))?;
-    let text = textfile::decode(&bytes).and_then(textfile::Text::whole).map_err(|error| failed(error.to_string()))?;
+    let text = textfile::read_text_file_or_stdin(path, MAX_BYTES).map_err(|error| failed(error.to_string()))?;
     match text.split(['\r', '\n']).next().unwrap_or_default() {
         "" => Err(failed("the first line is empty".to_owned())),
         line => Ok(SecretText::new(line)),

@@ -30,7 +30,7 @@ fn a_legacy_encoding_is_used_if_declared_and_else_rejected() {
         show("a.ovf", latin1(format!("<?xml version='1.0' encoding='ISO-8859-1'?>{text}")), &[]).0["name"],
         "Büro"
     );
-    rejects("a.ovf", latin1(text), &[], "legacy code page");
+    rejects("a.ovf", latin1(text), &[], "is not UTF-8");
 }
 
 #[test]

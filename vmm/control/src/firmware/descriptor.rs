@@ -43,7 +43,7 @@ struct Target {
 
 impl Descriptor {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let text = textfile::decode(bytes).and_then(textfile::Text::whole).map_err(|error| error.to_string())?;
+        let text = textfile::decode(bytes).map_err(|error| error.to_string())?;
         let invalid = |cause: &str| format!("it is not a valid firmware descriptor: {cause}");
         let descriptor: Self = serde_json::from_str(&text).map_err(|error| invalid(&error.to_string()))?;
         let Some(kind) = descriptor.kind() else { return Ok(descriptor) };

@@ -8,9 +8,8 @@ const MAX_SERVERS: usize = 3;
 
 /// Returns at least one server.
 pub(super) fn parse(bytes: &[u8]) -> Vec<SocketAddr> {
-    let text = String::from_utf8_lossy(bytes);
-    let lines = text.trim_start_matches('\u{feff}').lines();
-    let servers: Vec<_> = lines.filter_map(parse_line).take(MAX_SERVERS).collect();
+    let text = textfile::decode_lossy(bytes);
+    let servers: Vec<_> = text.lines().filter_map(parse_line).take(MAX_SERVERS).collect();
     if servers.is_empty() { vec![(Ipv4Addr::LOCALHOST, PORT).into()] } else { servers }
 }
 

@@ -48,18 +48,18 @@ fn definition_is_parsed_leniently() {
 fn errors_name_the_field_or_line() {
     let latin1 = [CLEAN.as_bytes(), b"  cmdline: J\xfcrgen\n"].concat();
     let comment = [CLEAN.as_bytes(), b"# J\xfcrgen's\n"].concat();
-    assert_eq!(read_definition(&comment), read_definition(CLEAN.as_bytes()), "invalid UTF-8 in a comment is ignored");
     let changed = |from: &str, to: &str| CLEAN.replace(from, to).into_bytes();
     for (bytes, expected) in [
-        (changed("vcpus: 2", "vcpus:\u{a0}2"), "line 4 has a non-ASCII space (U+00A0)"),
-        (changed("  vcpus", "\tvcpus"), "line 4 starts with a tab"),
-        (format!("```yaml\n{CLEAN}```\n").into_bytes(), "line 1 is a Markdown code fence"),
+        (changed("  vcpus", "\tvcpus"), "line 4 column 1"),
+        (format!("```yaml\n{CLEAN}```\n").into_bytes(), "cannot start any token"),
+        ("[".repeat(200_000).into_bytes(), "more than 128 levels"),
+        (comment, "line 7 is not UTF-8"),
         (latin1, "line 7 is not UTF-8"),
         (changed("vcpus", "cpus"), "spec.cpus: unknown field `cpus`"),
         (changed("vcpus: 2", "vcpus: two"), "spec.vcpus: "),
         (changed("web1", "42"), "name: YAML reads this as a number"),
         (b"".to_vec(), "name: NAME"),
-        (b"\x1f\x8b\x08\0".to_vec(), "gunzip"),
+        (b"\x1f\x8b\x08\0".to_vec(), "line 1 has a NUL byte"),
     ] {
         let error = read_definition(&bytes).unwrap_err();
         assert!(error.contains(expected), "{error}");
@@ -85,9 +85,6 @@ fn keys_are_lines_or_files_with_them() {
     let saved = file(format!("\u{feff}{key}\r\n").as_bytes());
     assert_eq!(ssh_key(key).unwrap(), key);
     assert_eq!(ssh_key(saved.path().to_str().unwrap()).unwrap().trim(), key);
-    let error = ssh_key("ssh-ed25519\u{a0}AAAA\u{a0}me").unwrap_err().to_string();
-    assert!(error.contains("non-ASCII space (U+00A0)"), "{error}");
-    assert!(ssh_key("ssh-ed25519 AAAA my\u{a0}“laptop”").is_ok());
     let error = ssh_key("/no/such/id.pub").unwrap_err().to_string();
     assert!(error.contains("ssh-ed25519 AAAA") && error.contains("No such file"), "{error}");
 }
@@ -111,7 +108,7 @@ fn user_data_is_decompressed_and_cloud_config_is_validated() {
         assert_eq!(user_data(file(good.as_bytes()).path()).unwrap(), good);
     }
     for (wrong, expected) in
-        [("#cloud-config\na:\n\tb: 1\n", "line 3 starts with a tab"), ("#cloud-config\na: b: c\n", "line 2")]
+        [("#cloud-config\na:\n\tb: 1\n", "line 3 column 1"), ("#cloud-config\na: b: c\n", "line 2")]
     {
         let error = user_data(file(wrong.as_bytes()).path()).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");

@@ -88,7 +88,8 @@ pub async fn text(url: &Url) -> Result<String, String> {
             return Err(format!("it is larger than {} MiB; check the URL", TEXT_MAX_BYTES >> 20));
         }
     }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    // The user cannot correct a comment in another site's file.
+    Ok(textfile::decode_lossy(&bytes))
 }
 
 fn check_status(response: &reqwest::Response) -> Result<(), String> {

@@ -1,6 +1,5 @@
 //! `quorate login`, `logout` and `context ...`, and the choice of the context for other commands.
 
-use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
@@ -88,15 +87,15 @@ pub async fn login(format: Format, connection: Connection, args: &LoginArgs) -> 
             if path.is_file() && ca_file.is_file() {
                 Client::new(&Options::Servers { urls, ca_file, token_file })?;
             }
-            let text = textfile::decode(&read(path)?).and_then(textfile::Text::whole);
-            SecretText::new(text.map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))?)
+            SecretText::new(read(path)?)
         }
         (None, None) => password::prompt_token()?,
     };
     let token =
         ApiToken::from_text(token.expose()).map_err(|error| Failure::Local(format!("cannot log in: {error}")))?;
     let ca = connection.ca.as_deref().map(read).transpose()?;
-    let (draft, connection) = contexts.draft(&connection.server, ca.as_deref(), token.to_text().expose())?;
+    let ca = ca.as_deref().map(str::as_bytes);
+    let (draft, connection) = contexts.draft(&connection.server, ca, token.to_text().expose())?;
     let session = Client::new(&connection.options().map_err(Failure::Usage)?)?.session().await?;
     contexts.save(name, draft)?;
     contexts.select(name)?;
@@ -140,12 +139,9 @@ pub async fn logout(context: &Context, name: Option<&str>) -> Result<(), Failure
 }
 
 /// `-` is standard input.
-pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    let bytes = match path.as_os_str() == "-" {
-        true => textfile::read(std::io::stdin().lock(), FILE_MAX_BYTES),
-        false => File::open(path).and_then(|file| textfile::read(file, FILE_MAX_BYTES)),
-    };
-    bytes.map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))
+fn read(path: &Path) -> Result<String, Failure> {
+    textfile::read_text_file_or_stdin(path, FILE_MAX_BYTES)
+        .map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))
 }
 
 #[derive(Serialize)]

@@ -15,7 +15,7 @@ use super::{Context, job, unpack};
 use crate::exit::Failure;
 use vmtransfer::import::text::DISK_IMAGE_ADVICE;
 
-const MANIFEST_MAX_BYTES: u64 = 1 << 20;
+const MANIFEST_MAX_BYTES: usize = 1 << 20;
 const TAR_BLOCK_BYTES: u64 = 512;
 
 /// A file, or a part of the archive.
@@ -171,9 +171,7 @@ fn manifest(envelope: &Path) -> io::Result<String> {
         false => Member::whole(envelope.with_extension("mf")).ok(),
     };
     let Some(member) = member else { return Ok(String::new()) };
-    let mut bytes = Vec::new();
-    member.reader()?.take(MANIFEST_MAX_BYTES).read_to_end(&mut bytes)?;
-    textfile::decode(&bytes).map(|text| text.as_str().to_owned()).map_err(|why| io::Error::other(why.to_string()))
+    textfile::read_text(member.reader()?, MANIFEST_MAX_BYTES)
 }
 
 fn verify(context: &Context, member: &Member, algorithm: &str, expected: &str) -> Result<(), String> {

@@ -1,7 +1,5 @@
 //! `quorate backup repository ...`.
 
-use std::fs::File;
-use std::io;
 use std::path::Path;
 
 use hostd_api::SecretText;
@@ -197,13 +195,8 @@ fn read_credentials(args: S3CredentialArgs) -> Result<Option<S3Credentials>, Fai
 }
 
 fn read_text(what: &str, path: &Path) -> Result<String, Failure> {
-    let failed = |why: String| Failure::Local(format!("cannot read the {what} from {}: {why}", path.display()));
-    let bytes = match path == Path::new("-") {
-        true => textfile::read(io::stdin().lock(), FILE_MAX_BYTES),
-        false => File::open(path).and_then(|file| textfile::read(file, FILE_MAX_BYTES)),
-    };
-    let bytes = bytes.map_err(|error| failed(error.to_string()))?;
-    textfile::decode(&bytes).and_then(textfile::Text::whole).map_err(|error| failed(error.to_string()))
+    textfile::read_text_file_or_stdin(path, FILE_MAX_BYTES)
+        .map_err(|error| Failure::Local(format!("cannot read the {what} from {}: {error}", path.display())))
 }
 
 pub fn read_or_prompt_key(file: Option<&Path>) -> Result<SecretText, Failure> {

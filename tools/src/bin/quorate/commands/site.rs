@@ -13,7 +13,6 @@ use hostd_api::write::WriteResponse;
 use hostd_api::{JoinToken, SecretText, token_text};
 use statemachine::state::{PowerSavingPhase, UpgradeStep};
 use statemachine::view::HostStatus;
-use textfile::Text;
 
 use super::{Context, host, host_setup};
 use crate::args::{InitArgs, JoinArgs, SiteCommand, StateCommand};
@@ -196,8 +195,6 @@ async fn digest(context: &Context) -> Result<(), Failure> {
 }
 
 fn from_stdin() -> Result<String, Failure> {
-    let failed = |error: String| Failure::Local(format!("cannot read the token from standard input: {error}"));
-    let bytes =
-        textfile::read(std::io::stdin().lock(), TOKEN_INPUT_MAX_BYTES).map_err(|error| failed(error.to_string()))?;
-    textfile::decode(&bytes).and_then(Text::whole).map_err(|error| failed(error.to_string()))
+    textfile::read_text(std::io::stdin().lock(), TOKEN_INPUT_MAX_BYTES)
+        .map_err(|error| Failure::Local(format!("cannot read the token from standard input: {error}")))
 }

@@ -1,5 +1,6 @@
 //! `quorate site certificate ...`.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use hostd_api::SecretText;
@@ -8,12 +9,13 @@ use hostd_api::read::Item;
 use hostd_api::site_certificate::{SiteCertificateBody, SiteCertificateView};
 use hostd_api::write::WriteResponse;
 
-use super::{Context, login};
+use super::Context;
 use crate::args::SiteCertificateCommand;
 use crate::exit::Failure;
 use crate::output::{self, Show, Table};
 
 const PATH: &[&str] = &["v1", "site", "certificate"];
+const FILE_MAX_BYTES: usize = 1 << 20;
 
 pub async fn run(context: &Context, command: SiteCertificateCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
@@ -33,11 +35,17 @@ pub async fn run(context: &Context, command: SiteCertificateCommand) -> Result<(
     }
 }
 
-/// A binary file is sent too, because hostd's error explains how to convert it.
 fn read(path: &Path) -> Result<SecretText, Failure> {
-    let bytes = login::read(path)?;
-    let text = textfile::decode(&bytes).and_then(textfile::Text::whole);
-    Ok(SecretText::new(text.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned())))
+    textfile::read_text_file_or_stdin(path, FILE_MAX_BYTES).map(SecretText::new).map_err(|error| {
+        let advice = match error.kind() {
+            ErrorKind::InvalidData => {
+                "; convert DER to PEM with `openssl x509 -inform DER -in FILE` or `openssl pkey -inform DER -in FILE`, \
+                 and PKCS #12 (.pfx) with `openssl pkcs12 -noenc -in FILE`"
+            }
+            _ => "",
+        };
+        Failure::Local(format!("cannot read {}: {error}{advice}", path.display()))
+    })
 }
 
 impl Show for Item<Option<SiteCertificateView>> {

@@ -215,12 +215,8 @@ fn unreadable(path: &Path, why: impl std::fmt::Display) -> Failure {
     Failure::Local(printable(&format!("cannot read {}: {why}", path.display())))
 }
 
-fn read_file(path: &Path, limit: usize) -> std::io::Result<Vec<u8>> {
-    textfile::read(std::fs::File::open(path)?, limit)
-}
-
 fn read_plan(path: &Path) -> Result<Option<SiteImportPlan>, Failure> {
-    match read_file(path, PLAN_MAX_BYTES) {
+    match std::fs::File::open(path).and_then(|file| textfile::read(file, PLAN_MAX_BYTES)) {
         Ok(bytes) => siteimport::read_plan(&bytes).map(Some).map_err(|error| unreadable(path, error)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(unreadable(path, error)),
@@ -228,11 +224,7 @@ fn read_plan(path: &Path) -> Result<Option<SiteImportPlan>, Failure> {
 }
 
 fn login(args: &OvirtImportArgs) -> Result<EngineLogin, Failure> {
-    let read_ca = |path: &Path| {
-        let bytes = read_file(path, CA_MAX_BYTES).map_err(|error| unreadable(path, error))?;
-        let text = textfile::decode(&bytes).and_then(textfile::Text::whole).map_err(|error| unreadable(path, error))?;
-        Ok::<_, Failure>(text.to_string())
-    };
+    let read_ca = |path: &Path| textfile::read_text_file(path, CA_MAX_BYTES).map_err(|error| unreadable(path, error));
     let ca = args.engine_ca.as_deref().map(read_ca).transpose()?;
     let without_terminal = "the password prompt needs a terminal; use --engine-password-file";
     let password = match &args.engine_password_file {

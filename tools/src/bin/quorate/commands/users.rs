@@ -154,8 +154,6 @@ fn certificates(path: &Path) -> Result<String, Failure> {
     if bytes.starts_with(&DER) {
         return Ok(format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(bytes)));
     }
-    match textfile::decode(&bytes).map_err(|error| failed(error.to_string()))?.as_str() {
-        "" => Err(failed("it is empty".to_owned())),
-        text => Ok(text.to_owned()),
-    }
+    let text = textfile::decode(&bytes).map_err(|error| failed(error.to_string()))?;
+    if text.is_empty() { Err(failed("it is empty".to_owned())) } else { Ok(text) }
 }

@@ -16,6 +16,8 @@ use crate::args::{Format, WebhookArgs, WebhookCommand};
 use crate::exit::Failure;
 use crate::output;
 
+const SECRET_FILE_MAX_BYTES: usize = 64 << 10;
+
 /// The response with the generated secret, so that standard output is one JSON or YAML document.
 #[derive(Serialize)]
 struct WithSecret {
@@ -75,7 +77,29 @@ pub async fn run(context: &Context, command: WebhookCommand) -> Result<(), Failu
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(path);
+    let text = textfile::read_text_file(path, SECRET_FILE_MAX_BYTES);
     let text = text.map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_secret_is_the_same_in_every_encoding() {
+        let saved = "\u{feff}sixteen-bytes-or-more\r\n";
+        let utf16: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [saved.as_bytes(), utf16.as_slice()] {
+            std::fs::write(file.path(), bytes).unwrap();
+            assert_eq!(read(file.path()).unwrap(), "sixteen-bytes-or-more");
+        }
+    }
+
+    #[test]
+    fn an_endless_secret_file_is_rejected() {
+        let error = read(Path::new("/dev/zero")).unwrap_err().to_string();
+        assert!(error.contains("/dev/zero: it is larger than 65536 bytes"), "{error}");
+    }
 }

@@ -83,7 +83,8 @@ async fn join(config: &Config, token: Option<SecretText>) -> Result<HostId, Stri
     if let Some(token) = token {
         write_private(&path, token.expose().as_bytes()).map_err(|error| error.to_string())?;
     }
-    let token = fs::read_to_string(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let token = textfile::read_text_file(&path, hostd_api::MAX_BODY_BYTES)
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let request = JoinRequest { token: SecretText::new(token) };
     let joined = host_setup::client(config)?.join(&request).await;
     // With a stored certificate there is nothing to resume, even if the host has not received the log.

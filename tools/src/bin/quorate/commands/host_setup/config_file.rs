@@ -6,7 +6,6 @@ use std::path::Path;
 
 use common::atomic_file::{AtomicFile, Fsync, TemporaryName, directory_of};
 use hostd_node::config::{Config, DEFAULT_PATH};
-use textfile::Text;
 
 use super::HostSettings;
 
@@ -26,8 +25,7 @@ pub fn updated_text(settings: &HostSettings) -> Result<Option<String>, String> {
     if !path.exists() {
         return edit("", settings).map(Some);
     }
-    let bytes = fs::read(path).map_err(|error| format!("cannot read {DEFAULT_PATH}: {error}"))?;
-    let text = textfile::decode(&bytes).and_then(Text::whole);
+    let text = textfile::read_text_file(path, 1 << 20);
     edit(&text.map_err(|error| format!("cannot edit {DEFAULT_PATH}: {error}"))?, settings).map(Some)
 }
 
