@@ -33,7 +33,7 @@ const RESOURCES: Readonly<Record<string, string>> = { memory: "메모리", stora
 
 export const problemsInKorean: MessageCatalog = {
   "name-taken": (it) => `${it.name} ${noun(it.noun)}: 이미 사용 중인 이름입니다. 다른 이름을 입력하십시오.`,
-  "not-found": (it) => `${it.name} ${noun(it.noun)}: 찾을 수 없습니다.`,
+  "not-found": (it) => (Object.hasOwn(it, "why") ? `찾을 수 없습니다 (${it.why}).` : `${it.name} ${noun(it.noun)}: 찾을 수 없습니다.`),
   invalid: ({ field, why }) => `잘못된 값입니다 (${field}: ${why}).`,
   forbidden: ({ why }) => `권한이 없습니다 (${why}).`,
   renamed: ({ expected, name }) =>
