@@ -122,34 +122,11 @@ pub struct VmStart {
     pub host: Option<String>,
 }
 
-/// A [`VmRunOnceBody`] without an initialization.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct VmRunOnce {
-    /// Name or id of the host to run on. By default, the scheduler chooses.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub host: Option<String>,
-    /// The only devices that the firmware boots, in order: IDs of disks and NICs, and `CD1` to `CD4`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub boot_order: Option<Vec<String>>,
-    /// The ISO images for the drives from `CD1` on, each a path on the hosts, `disk:NAME`, or an empty string for no
-    /// medium. Missing drives are added, and further drives keep their media.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cdroms: Option<Vec<String>>,
-}
-
-impl VmRunOnce {
-    pub fn into_settings(self) -> RunOnce {
-        let cdroms = self.cdroms.map(|images| images.iter().map(|path| normalize_path(path)).collect());
-        RunOnce { boot_order: self.boot_order, cdroms }
-    }
-}
-
 /// `POST /v1/vms/{id}/run-once`. At least one field besides `host` is required.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
+// The stored request hash includes the name of this type, so another name would break retries between versions.
 #[schema(as = VmRunOnce)]
-#[non_exhaustive]
 pub struct VmRunOnceBody {
     /// Name or id of the host to run on. By default, the scheduler chooses.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -187,9 +164,10 @@ pub struct VmRunOnceBody {
     pub domain_password: Option<SecretText>,
 }
 
-impl From<VmRunOnce> for VmRunOnceBody {
-    fn from(VmRunOnce { host, boot_order, cdroms }: VmRunOnce) -> VmRunOnceBody {
-        VmRunOnceBody { host, boot_order, cdroms, ..VmRunOnceBody::default() }
+impl VmRunOnceBody {
+    pub fn settings(&self) -> RunOnce {
+        let cdroms = self.cdroms.as_ref().map(|images| images.iter().map(|path| normalize_path(path)).collect());
+        RunOnce { boot_order: self.boot_order.clone(), cdroms }
     }
 }
 

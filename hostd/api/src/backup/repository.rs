@@ -12,8 +12,8 @@ use crate::{SecretText, time};
 /// `POST /v1/repositories`. Exactly one of `directory`, `nfs` and `s3` is required.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
+// The stored request hash includes the name of this type, so another name would break retries between versions.
 #[schema(as = RepositoryAdd)]
-#[non_exhaustive]
 pub struct RepositoryAddRequest {
     pub name: String,
     /// A directory that every host has at this path, such as a mounted share.
@@ -28,12 +28,6 @@ pub struct RepositoryAddRequest {
     pub proxy: Option<String>,
 }
 
-impl From<RepositoryAdd> for RepositoryAddRequest {
-    fn from(RepositoryAdd { name, directory, nfs, s3, key }: RepositoryAdd) -> Self {
-        Self { name, directory, nfs, s3, key, proxy: None }
-    }
-}
-
 /// The response to `POST /v1/repositories`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepositoryAddResponse {
@@ -42,20 +36,6 @@ pub struct RepositoryAddResponse {
     /// The hosts that cannot use the repository or were not checked, and the risks of its location.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-}
-
-/// The fields of [`RepositoryAddRequest`] that release 0.3 has.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct RepositoryAdd {
-    pub name: String,
-    /// A directory that every host has at this path, such as a mounted share.
-    pub directory: Option<String>,
-    pub nfs: Option<NfsBody>,
-    pub s3: Option<S3Body>,
-    /// The recovery key of an existing repository. Without it, a new repository is created.
-    #[schema(value_type = Option<String>)]
-    pub key: Option<SecretText>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

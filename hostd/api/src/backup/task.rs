@@ -21,28 +21,12 @@ pub struct DiskBackupSetting {
 /// `POST /v1/vms/{vm}/backups`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
-#[schema(as = BackupCreate)]
-#[non_exhaustive]
-pub struct BackupCreateRequest {
+pub struct BackupCreate {
     /// May be omitted if the site has only one.
     pub repository: Option<String>,
     /// Read all data, and not only the changes since the last backup.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub full: bool,
-}
-
-impl From<BackupCreate> for BackupCreateRequest {
-    fn from(BackupCreate { repository }: BackupCreate) -> Self {
-        Self { repository, full: false }
-    }
-}
-
-/// The fields of [`BackupCreateRequest`] that release 0.3 has.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct BackupCreate {
-    /// May be omitted if the site has only one.
-    pub repository: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

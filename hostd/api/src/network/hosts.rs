@@ -14,26 +14,10 @@ use utoipa::ToSchema;
 
 use super::host_name;
 
-/// A [`HostNetworkRequest`] without options.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct HostNetworkBody {
-    pub config: HostNetworkConfig,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expected: Option<HostNetworkConfig>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout_s: Option<u16>,
-    #[serde(default)]
-    pub discard: bool,
-    #[serde(default)]
-    pub skip_checks: bool,
-}
-
 /// `PUT /v1/hosts/{host}/network`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = HostNetworkBody)]
-pub struct HostNetworkRequest {
+pub struct HostNetworkBody {
     /// All interfaces that Quorate is to manage. Without any, the former network manager gets them back.
     pub config: HostNetworkConfig,
     /// The request fails if the host has another configuration.
@@ -123,19 +107,6 @@ impl HostNetworkBody {
             discard: self.discard,
             skip_checks: self.skip_checks,
         }
-    }
-}
-
-impl From<HostNetworkBody> for HostNetworkRequest {
-    fn from(HostNetworkBody { config, expected, timeout_s, discard, skip_checks }: HostNetworkBody) -> Self {
-        HostNetworkRequest { config, expected, options: None, expected_options: None, timeout_s, discard, skip_checks }
-    }
-}
-
-impl HostNetworkRequest {
-    pub fn change(&self) -> HostNetworkChange {
-        let HostNetworkRequest { config, expected, timeout_s, discard, skip_checks, .. } = self.clone();
-        HostNetworkBody { config, expected, timeout_s, discard, skip_checks }.change()
     }
 
     /// Without any options to set, compare or drop, this is a command that a site below feature level 13 accepts.

@@ -10,24 +10,10 @@ use utoipa::ToSchema;
 
 use super::{HOSTS_SHOWN, host_name};
 
-/// A [`PortForwardRequest`] for one port.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct PortForwardCreate {
-    pub protocol: IpProtocol,
-    pub port: u16,
-    pub vm: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub nic: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub target_port: Option<u16>,
-}
-
 /// `POST /v1/port-forwards`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = PortForwardCreate)]
-pub struct PortForwardRequest {
+pub struct PortForwardCreate {
     /// `tcp` or `udp`.
     pub protocol: IpProtocol,
     /// The port of the hosts.

@@ -15,21 +15,18 @@ pub use drop_log::DroppedPackets;
 pub use filter_rules::{
     AddressSetCreate, AddressSetPatch, AddressSetView, FilterRulesPatch, FullGroupDetails, FullGroupView,
 };
-pub use hosts::{
-    HostNetworkBody, HostNetworkDetails, HostNetworkRequest, HostNetworkView, HostNicView, NetworkRoleBody,
-    NetworkRoleView,
-};
+pub use hosts::{HostNetworkBody, HostNetworkDetails, HostNetworkView, HostNicView, NetworkRoleBody, NetworkRoleView};
 pub use inbound::{
     ApiAddressBody, ApiAddressStatus, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView,
-    FloatingRangeView, PortForwardCreate, PortForwardRequest, PortForwardView,
+    FloatingRangeView, PortForwardCreate, PortForwardView,
 };
 pub use nics::{FurtherAddressesView, NicAddressesBody, NicNetworkBody};
 pub use paths::{NetworkCheckDetails, PathCheck, path_problems};
 pub use physical::{
     BridgeAdopt, HostCheck, MacPoolBody, MacPoolView, NO_LINK, NetworkCheck, NicLink, NicView, PhysicalView,
-    ProfileBody, ProfileRequest,
+    ProfileBody,
 };
-pub use requests::{NetworkCreateRequest, NetworkPatchRequest};
+pub use requests::{NetworkCreate, NetworkPatch};
 pub use topology::{FullNetworkDetails, FullNetworkView, Layer2View};
 pub use traffic::{
     CaptureBody, ExplainQuery, GroupMember, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch,
@@ -41,7 +38,6 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use statemachine::command::NetworkSettings;
 use statemachine::network::{Network, NicAddress, dns_names};
 use statemachine::rejection::EntityKind;
 use statemachine::{HostId, Rejection, State, VmId};
@@ -49,97 +45,6 @@ use utoipa::ToSchema;
 
 /// The most host names in one message.
 const HOSTS_SHOWN: usize = 5;
-
-/// A [`NetworkCreateRequest`] without the settings of feature level 13.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NetworkCreate {
-    pub name: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, example = "10.200.0.0/20")]
-    pub subnet: Option<Ipv4Net>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mtu: Option<u16>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub nat: Option<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub encrypted: Option<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
-    pub allow: Option<Vec<Ipv4Net>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ipv6: Option<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub vlan: Option<u16>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub uplink: Option<String>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub host_uplinks: BTreeMap<String, String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub required: Option<bool>,
-}
-
-impl NetworkCreate {
-    pub fn new(name: String, settings: NetworkPatch) -> NetworkCreate {
-        let NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required } = settings;
-        NetworkCreate { name, subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required }
-    }
-
-    pub fn into_parts(self) -> (String, NetworkPatch) {
-        let NetworkCreate { name, subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required } =
-            self;
-        (name, NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required })
-    }
-}
-
-/// A [`NetworkPatchRequest`] without the settings of feature level 13.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct NetworkPatch {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, example = "10.200.0.0/20")]
-    pub subnet: Option<Ipv4Net>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mtu: Option<u16>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub nat: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub encrypted: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
-    pub allow: Option<Vec<Ipv4Net>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ipv6: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub vlan: Option<u16>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub uplink: Option<String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub host_uplinks: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub required: Option<bool>,
-}
-
-impl NetworkPatch {
-    pub fn has_overlay_settings(&self) -> bool {
-        self.subnet.is_some() || self.allow.is_some() || [self.nat, self.encrypted, self.ipv6] != [None; 3]
-    }
-
-    pub fn has_physical_settings(&self) -> bool {
-        self.has_segment() || self.required.is_some()
-    }
-
-    /// Whether it specifies a VLAN or an uplink.
-    pub fn has_segment(&self) -> bool {
-        self.vlan.is_some() || self.uplink.is_some() || !self.host_uplinks.is_empty()
-    }
-}
-
-impl From<NetworkPatch> for NetworkSettings {
-    fn from(NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, .. }: NetworkPatch) -> NetworkSettings {
-        NetworkSettings { subnet, mtu, nat, encrypted, allow, ipv6 }
-    }
-}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkView {

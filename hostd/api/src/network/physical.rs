@@ -50,21 +50,10 @@ pub struct NicView {
     pub host_name: Option<String>,
 }
 
-/// A [`ProfileRequest`] without the settings of feature level 13.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct ProfileBody {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub filter: Option<NicFilter>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trunk: Option<Vec<VlanRange>>,
-}
-
 /// `PUT /v1/networks/{network}/profiles/{profile}`. Omitted fields are unchanged, or at their defaults in a new profile.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
-#[schema(as = ProfileBody)]
-pub struct ProfileRequest {
+pub struct ProfileBody {
     /// Default: `mac`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<NicFilter>,

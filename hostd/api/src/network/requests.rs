@@ -1,21 +1,19 @@
-//! The requests that create and change networks. The released structs can get no field, so these take their place.
+//! The requests that create and change networks.
 
 use std::collections::BTreeMap;
 
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
-use statemachine::command::OverlayOptionsChange;
+use statemachine::command::{NetworkSettings, OverlayOptionsChange};
 use statemachine::network::AddressRange;
 use utoipa::ToSchema;
 
-use super::NetworkPatch;
 use crate::update::present;
 
 /// `POST /v1/networks`. With `vlan`, `uplink` or `host_uplinks` the network is physical, and otherwise an overlay.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = NetworkCreate)]
-pub struct NetworkCreateRequest {
+pub struct NetworkCreate {
     /// Lowercase letters, digits and hyphens. It cannot be changed.
     pub name: String,
     /// Default: a private /20 that overlaps no route of the host that receives the request.
@@ -65,58 +63,52 @@ pub struct NetworkCreateRequest {
     pub outbound_ipv6: Option<bool>,
 }
 
-impl NetworkCreateRequest {
-    pub fn new(name: String, settings: NetworkPatch, options: OverlayOptionsChange) -> NetworkCreateRequest {
-        let NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required } = settings;
-        NetworkCreateRequest {
+impl NetworkCreate {
+    pub fn new(name: String, settings: NetworkPatch) -> NetworkCreate {
+        NetworkCreate {
             name,
-            subnet,
-            mtu,
-            nat,
-            encrypted,
-            allow,
-            ipv6,
-            vlan,
-            uplink,
-            host_uplinks,
-            required,
+            subnet: settings.subnet,
+            mtu: settings.mtu,
+            nat: settings.nat,
+            encrypted: settings.encrypted,
+            allow: settings.allow,
+            ipv6: settings.ipv6,
+            vlan: settings.vlan,
+            uplink: settings.uplink,
+            host_uplinks: settings.host_uplinks,
+            required: settings.required,
             layer2: false,
-            router: options.router.flatten(),
-            outbound_addresses: options.outbound_addresses.flatten(),
-            outbound_ipv6: options.outbound_ipv6,
+            router: settings.router.flatten(),
+            outbound_addresses: settings.outbound_addresses.flatten(),
+            outbound_ipv6: settings.outbound_ipv6,
         }
     }
 
-    /// The parts that [`NetworkCreateRequest::new`] takes, which exclude `layer2`.
-    pub fn into_parts(self) -> (String, NetworkPatch, OverlayOptionsChange) {
-        let NetworkCreateRequest {
-            name,
-            subnet,
-            mtu,
-            nat,
-            encrypted,
-            allow,
-            ipv6,
-            vlan,
-            uplink,
-            host_uplinks,
-            required,
-            ..
-        } = self;
-        let options = OverlayOptionsChange {
+    /// The parts that [`NetworkCreate::new`] takes, which exclude `layer2`.
+    pub fn into_parts(self) -> (String, NetworkPatch) {
+        let settings = NetworkPatch {
+            subnet: self.subnet,
+            mtu: self.mtu,
+            nat: self.nat,
+            encrypted: self.encrypted,
+            allow: self.allow,
+            ipv6: self.ipv6,
+            vlan: self.vlan,
+            uplink: self.uplink,
+            host_uplinks: self.host_uplinks,
+            required: self.required,
             router: self.router.map(Some),
             outbound_addresses: self.outbound_addresses.map(Some),
             outbound_ipv6: self.outbound_ipv6,
         };
-        (name, NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required }, options)
+        (self.name, settings)
     }
 }
 
 /// `PATCH /v1/networks/{network}`. Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
-#[schema(as = NetworkPatch)]
-pub struct NetworkPatchRequest {
+pub struct NetworkPatch {
     /// Only while no address is assigned.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "10.200.0.0/20")]
@@ -161,35 +153,31 @@ pub struct NetworkPatchRequest {
     pub outbound_ipv6: Option<bool>,
 }
 
-impl NetworkPatchRequest {
-    pub fn new(settings: NetworkPatch, options: OverlayOptionsChange) -> NetworkPatchRequest {
-        let NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required } = settings;
-        let OverlayOptionsChange { router, outbound_addresses, outbound_ipv6 } = options;
-        NetworkPatchRequest {
-            subnet,
-            mtu,
-            nat,
-            encrypted,
-            allow,
-            ipv6,
-            vlan,
-            uplink,
-            host_uplinks,
-            required,
-            router,
-            outbound_addresses,
-            outbound_ipv6,
+impl NetworkPatch {
+    pub fn options(&self) -> OverlayOptionsChange {
+        OverlayOptionsChange {
+            router: self.router.clone(),
+            outbound_addresses: self.outbound_addresses,
+            outbound_ipv6: self.outbound_ipv6,
         }
     }
 
-    pub fn into_parts(self) -> (NetworkPatch, OverlayOptionsChange) {
-        let NetworkPatchRequest {
-            subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required, ..
-        } = self;
-        let NetworkPatchRequest { router, outbound_addresses, outbound_ipv6, .. } = self;
-        (
-            NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required },
-            OverlayOptionsChange { router, outbound_addresses, outbound_ipv6 },
-        )
+    pub fn has_overlay_settings(&self) -> bool {
+        self.subnet.is_some() || self.allow.is_some() || [self.nat, self.encrypted, self.ipv6] != [None; 3]
+    }
+
+    pub fn has_physical_settings(&self) -> bool {
+        self.has_segment() || self.required.is_some()
+    }
+
+    /// Whether it specifies a VLAN or an uplink.
+    pub fn has_segment(&self) -> bool {
+        self.vlan.is_some() || self.uplink.is_some() || !self.host_uplinks.is_empty()
+    }
+}
+
+impl From<NetworkPatch> for NetworkSettings {
+    fn from(NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, .. }: NetworkPatch) -> NetworkSettings {
+        NetworkSettings { subnet, mtu, nat, encrypted, allow, ipv6 }
     }
 }

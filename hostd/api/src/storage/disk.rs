@@ -26,29 +26,6 @@ pub struct DiskCreate {
     pub upload: Option<Image>,
     /// Name or id of a disk.
     pub copy_of: Option<String>,
-}
-
-// The body as hosts parse it. Callers build `DiskCreate`, so that cannot get more fields.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-#[schema(as = DiskCreate)]
-pub struct DiskRequest {
-    pub name: String,
-    /// Default: the shared domain with the most free space, or else the local domain of the receiving host, which is
-    /// created if needed.
-    pub storage: Option<String>,
-    /// Default: the size of the source.
-    pub bytes: Option<u64>,
-    pub allocation: Option<Allocation>,
-    pub shareable: bool,
-    /// Overwritten with zeros when it is deleted.
-    pub wipe: bool,
-    /// Deleted with the VM that it is attached to.
-    pub with_vm: bool,
-    /// The file that will be sent to `PUT /v1/disks/{disk}/content`.
-    pub upload: Option<Image>,
-    /// Name or id of a disk.
-    pub copy_of: Option<String>,
     /// Copy the content that `copy_of` has in this snapshot of its VM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<String>,
@@ -58,14 +35,6 @@ pub struct DiskRequest {
     /// Encrypt the disk even if its domain does not by default. The copy of an encrypted disk is always encrypted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub encrypted: bool,
-}
-
-impl From<DiskCreate> for DiskRequest {
-    fn from(body: DiskCreate) -> DiskRequest {
-        let DiskCreate { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of } = body;
-        let newer = DiskRequest::default();
-        DiskRequest { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of, ..newer }
-    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -13,26 +13,9 @@ pub struct SnapshotCreate {
     pub note: String,
     /// Include the guest's memory. The guest is paused while it is saved.
     pub memory: bool,
-}
-
-// The body as hosts parse it. Callers build `SnapshotCreate`, so that cannot get more fields.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-#[schema(as = SnapshotCreate)]
-pub struct SnapshotRequest {
-    pub name: Option<String>,
-    pub note: String,
-    /// Include the guest's memory. The guest is paused while it is saved.
-    pub memory: bool,
     /// Names or ids of the only hard disks to include. Default: all. A restore keeps the content of the others.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disks: Option<Vec<String>>,
-}
-
-impl From<SnapshotCreate> for SnapshotRequest {
-    fn from(SnapshotCreate { name, note, memory }: SnapshotCreate) -> SnapshotRequest {
-        SnapshotRequest { name, note, memory, disks: None }
-    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -86,22 +86,10 @@ impl TemplateView {
     }
 }
 
-/// A [`PoolSetBody`] without `keep_tpm`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct PoolBody {
-    pub template: Option<String>,
-    pub size: Option<u32>,
-    pub prestarted: Option<u32>,
-    pub stateless: Option<bool>,
-}
-
 /// Omitted fields are unchanged. A new pool needs a template and a size.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
-#[schema(as = PoolBody)]
-#[non_exhaustive]
-pub struct PoolSetBody {
+pub struct PoolBody {
     pub template: Option<String>,
     pub size: Option<u32>,
     pub prestarted: Option<u32>,
@@ -110,13 +98,6 @@ pub struct PoolSetBody {
     /// pool: they get new ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_tpm: Option<bool>,
-}
-
-impl PoolBody {
-    pub fn with_keep_tpm(self, keep_tpm: Option<bool>) -> PoolSetBody {
-        let PoolBody { template, size, prestarted, stateless } = self;
-        PoolSetBody { template, size, prestarted, stateless, keep_tpm }
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

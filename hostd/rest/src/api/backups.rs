@@ -1,7 +1,7 @@
 //! Backup tasks, backup schedules and the backup status.
 
 use hostd_api::backup::{
-    BackupCreateRequest, BackupGroupCreate, BackupScheduleBody, BackupScheduleDetails, BackupStatus, BackupSummary,
+    BackupCreate, BackupGroupCreate, BackupScheduleBody, BackupScheduleDetails, BackupStatus, BackupSummary,
     BackupTaskView, BackupView, DiskBackupSetting, ObjectBackupStatus, RetentionQuery, VmBackupStatus,
 };
 use hostd_api::read::ReadQuery;
@@ -15,8 +15,8 @@ routes! {
 
     /// Backs up a VM now. The response's `seq` is the id of the backup task.
     POST "/v1/vms/{vm}/backups" [Administer]
-    create(writer, vm: Path, body: Body<BackupCreateRequest>) -> WriteResponse
-        => tasks::create_with(&writer, &vm, body).await?;
+    create(writer, vm: Path, body: Body<BackupCreate>) -> WriteResponse
+        => tasks::create(&writer, &vm, body).await?;
 
     /// Includes a disk of a VM in backups, or excludes it. The rest of the VM's definition is unchanged.
     PUT "/v1/vms/{vm}/disks/{device}/backup" [Administer, VmEdit]
@@ -32,12 +32,12 @@ routes! {
 
     /// Backs up an ISO image, or a disk that is in no VM's backup. The response's `seq` is the id of the backup task.
     POST "/v1/disks/{disk}/backups" [ProjectWrite]
-    back_up_disk(writer, disk: Path("The name or id"), body: Body<BackupCreateRequest>) -> WriteResponse
+    back_up_disk(writer, disk: Path("The name or id"), body: Body<BackupCreate>) -> WriteResponse
         => objects::back_up_disk(&writer, &disk, body).await?;
 
     /// Backs up a template. The response's `seq` is the id of the backup task.
     POST "/v1/templates/{template}/backups" [ProjectWrite]
-    back_up_template(writer, template: Path("The name, NAME@VERSION or the id"), body: Body<BackupCreateRequest>)
+    back_up_template(writer, template: Path("The name, NAME@VERSION or the id"), body: Body<BackupCreate>)
         -> WriteResponse
         => objects::back_up_template(&writer, &template, body).await?;
 

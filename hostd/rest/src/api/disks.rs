@@ -2,9 +2,7 @@
 
 use axum::Json;
 use hostd_api::read::ReadQuery;
-use hostd_api::storage::{
-    DiskAdopt, DiskEncryption, DiskMove, DiskPatch, DiskPaths, DiskRequest, DiskResize, DiskView,
-};
+use hostd_api::storage::{DiskAdopt, DiskCreate, DiskEncryption, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 
@@ -21,7 +19,7 @@ routes! {
 
     /// Creates an empty disk, a copy, or a disk for an upload. The response's `seq` is the job id.
     POST "/v1/disks" [Create, DiskManage]
-    create(writer, (body, id): BodyWithId<DiskRequest>) -> WriteResponse
+    create(writer, (body, id): BodyWithId<DiskCreate>) -> WriteResponse
         => disks::create(&writer, body, id).await?;
 
     /// One disk.

@@ -1,6 +1,6 @@
 //! `/v1/hosts/{host}/network`, and the roles of subnets.
 
-use hostd_api::network::{HostNetworkDetails, HostNetworkRequest, NetworkRoleBody, NetworkRoleView};
+use hostd_api::network::{HostNetworkBody, HostNetworkDetails, NetworkRoleBody, NetworkRoleView};
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
 use statemachine::network::LldpNeighbor;
@@ -24,8 +24,8 @@ routes! {
     /// Starts the trial of a configuration on a host in maintenance. The `seq` of the response is the `order` of the \
     /// change.
     PUT "/v1/hosts/{host}/network" [Administer]
-    change(writer, host: Path, body: Body<HostNetworkRequest>) -> WriteResponse
-        => host_networks::change_with_options(&writer, &host, body).await?;
+    change(writer, host: Path, body: Body<HostNetworkBody>) -> WriteResponse
+        => host_networks::change(&writer, &host, body).await?;
 
     /// Keeps a change that awaits a confirmation. Send it over a new connection to that host.
     POST "/v1/hosts/{host}/network/confirm" [Administer]

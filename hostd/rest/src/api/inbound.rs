@@ -2,7 +2,7 @@
 
 use hostd_api::network::{
     ApiAddressBody, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView, FloatingRangeView,
-    PortForwardRequest, PortForwardView,
+    PortForwardCreate, PortForwardView,
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
@@ -22,8 +22,8 @@ routes! {
 
     /// Forwards a port, or a range of ports, of every host to a guest on an overlay network.
     POST "/v1/port-forwards" [Administer]
-    create_port_forward(writer, body: Body<PortForwardRequest>) -> WriteResponse
-        => inbound::create_forwards(&writer, body).await?;
+    create_port_forward(writer, body: Body<PortForwardCreate>) -> WriteResponse
+        => inbound::create_forward(&writer, body).await?;
 
     /// Deletes a port forward, or all within a range, and ends their connections.
     DELETE "/v1/port-forwards/{protocol}/{port}" [Administer]

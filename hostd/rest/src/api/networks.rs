@@ -2,8 +2,7 @@
 
 use hostd_api::network::{
     BridgeAdopt, FullNetworkDetails, FullNetworkView, FurtherAddressesView, MacPoolBody, MacPoolView,
-    NetworkCheckDetails, NetworkCreateRequest, NetworkPatchRequest, NicAddressesBody, NicLink, NicNetworkBody,
-    ProfileRequest,
+    NetworkCheckDetails, NetworkCreate, NetworkPatch, NicAddressesBody, NicLink, NicNetworkBody, ProfileBody,
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::vm::EmptyBody;
@@ -29,13 +28,13 @@ routes! {
 
     /// Creates an overlay, a layer 2 overlay or a physical network.
     POST "/v1/networks" [Administer]
-    create(writer, body: Body<NetworkCreateRequest>) -> WriteResponse
-        => networks::create_with_options(&writer, body).await?;
+    create(writer, body: Body<NetworkCreate>) -> WriteResponse
+        => networks::create(&writer, body).await?;
 
     /// Changes the given fields of a network.
     PATCH "/v1/networks/{network}" [Administer]
-    change(writer, network: Path("Name"), body: Body<NetworkPatchRequest>) -> WriteResponse
-        => networks::change_with_options(&writer, &network, body).await?;
+    change(writer, network: Path("Name"), body: Body<NetworkPatch>) -> WriteResponse
+        => networks::change(&writer, &network, body).await?;
 
     /// Deletes a network that no VM uses.
     DELETE "/v1/networks/{network}" [Administer]
@@ -44,13 +43,13 @@ routes! {
 
     /// Creates or changes a NIC profile of a physical network. It applies to running guests immediately.
     PUT "/v1/networks/{network}/profiles/{profile}" [Administer]
-    set_profile(writer, network: Path("Name"), profile: Path("Name"), body: Body<ProfileRequest>) -> WriteResponse
-        => physical_networks::set_profile_with_options(&writer, network, profile, body).await?;
+    set_profile(writer, network: Path("Name"), profile: Path("Name"), body: Body<ProfileBody>) -> WriteResponse
+        => physical_networks::set_profile(&writer, network, profile, body).await?;
 
     /// Deletes a NIC profile that no VM uses.
     DELETE "/v1/networks/{network}/profiles/{profile}" [Administer]
     remove_profile(writer, network: Path("Name"), profile: Path("Name")) -> WriteResponse
-        => physical_networks::set_profile(&writer, network, profile, None).await?;
+        => physical_networks::remove_profile(&writer, network, profile).await?;
 
     /// Moves all NICs from a bridge to the untagged network on it, which is created if it does not exist.
     POST "/v1/networks/{network}/adopt" [Administer]

@@ -4,7 +4,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
-use hostd_api::storage::{DiskRequest, OverwriteCreate, OverwriteRange};
+use hostd_api::storage::{DiskCreate, OverwriteCreate, OverwriteRange};
 use hostd_api::write::WriteResponse;
 
 use super::content::{forward, upload_body};
@@ -22,7 +22,7 @@ routes! {
     /// writes `in_place`.
     POST "/v1/disks/{disk}/overwrites" [ProjectWrite]
     begin(writer, disk: Path, body: Body<OverwriteCreate>) -> WriteResponse
-        => disks::overwrite_with(&writer, &disk, body).await?;
+        => disks::overwrite(&writer, &disk, body).await?;
 
     /// Writes one range of an overwrite.
     PUT "/v1/disks/{disk}/overwrites/{job}" [CheckedByOperation]
@@ -43,7 +43,7 @@ routes! {
 
     /// Creates an empty ISO image, for an overwrite to fill.
     POST "/v1/iso-images" [Create]
-    create_iso(writer, (body, id): BodyWithId<DiskRequest>) -> WriteResponse
+    create_iso(writer, (body, id): BodyWithId<DiskCreate>) -> WriteResponse
         => disks::create_iso(&writer, body, id).await?;
 }
 

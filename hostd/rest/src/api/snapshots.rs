@@ -1,7 +1,7 @@
 //! `/v1/vms/{vm}/snapshots`.
 
 use hostd_api::read::ReadQuery;
-use hostd_api::storage::{SnapshotDetails, SnapshotRequest, SnapshotRestore, VmSnapshots};
+use hostd_api::storage::{SnapshotCreate, SnapshotDetails, SnapshotRestore, VmSnapshots};
 use hostd_api::write::WriteResponse;
 use statemachine::storage::SnapshotSchedule;
 
@@ -23,7 +23,7 @@ routes! {
 
     /// Takes a snapshot of a VM's own disks at one point in time. The response's `seq` is the job id.
     POST "/v1/vms/{vm}/snapshots" [Administer, VmSnapshot]
-    create(writer, vm: Path, body: Body<SnapshotRequest>) -> WriteResponse
+    create(writer, vm: Path, body: Body<SnapshotCreate>) -> WriteResponse
         => snapshots::create(&writer, &vm, body).await?;
 
     /// Deletes a snapshot and merges its layers, even while the guest runs.

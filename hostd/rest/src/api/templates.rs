@@ -2,7 +2,7 @@
 
 use hostd_api::pool_member::PoolVmBody;
 use hostd_api::read::ReadQuery;
-use hostd_api::storage::{PoolSetBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone};
+use hostd_api::storage::{PoolBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 
@@ -44,8 +44,8 @@ routes! {
 
     /// Creates or changes a pool.
     PUT "/v1/pools/{pool}" [ProjectWrite]
-    set_pool(writer, pool: Path("Its name"), body: Body<PoolSetBody>) -> WriteResponse
-        => templates::set_pool_with(&writer, pool, body).await?;
+    set_pool(writer, pool: Path("Its name"), body: Body<PoolBody>) -> WriteResponse
+        => templates::set_pool(&writer, pool, body).await?;
 
     /// Deletes a pool. Its VMs remain as ordinary VMs.
     DELETE "/v1/pools/{pool}" [ProjectWrite]

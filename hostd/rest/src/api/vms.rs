@@ -71,7 +71,7 @@ routes! {
     /// The definition does not change. The caller needs the same role as for setting these values in the definition.
     POST "/v1/vms/{vm}/run-once" [Administer, VmEdit]
     run_once(writer, vm: Path, body: Body<VmRunOnceBody>) -> WriteResponse
-        => vms::run_once_with(&writer, &vm, body).await?;
+        => vms::run_once(&writer, &vm, body).await?;
 
     /// Stops a VM, by ACPI shutdown or by immediate power-off.
     ///

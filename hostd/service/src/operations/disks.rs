@@ -7,7 +7,7 @@ use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::{
-    DiskAdopt, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskRequest, DiskResize, DiskStatus, DiskView,
+    DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskStatus, DiskView,
     OverwriteCreate, attachments, find, locking_jobs,
 };
 use hostd_api::write::WriteResponse;
@@ -137,20 +137,11 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
     Ok(Item { applied_seq: fold.head.seq, item: DiskDetails { disk, split_over } })
 }
 
-pub async fn create(
-    writer: &Writer,
-    body: impl Into<DiskRequest>,
-    id: Option<ChosenId>,
-) -> Result<WriteResponse, Problem> {
-    create_from(writer, body.into(), id, DiskOrigin::Blank).await
+pub async fn create(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
+    create_from(writer, body, id, DiskOrigin::Blank).await
 }
 
-pub async fn create_iso(
-    writer: &Writer,
-    body: impl Into<DiskRequest>,
-    id: Option<ChosenId>,
-) -> Result<WriteResponse, Problem> {
-    let body = body.into();
+pub async fn create_iso(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
     writer.require_site_or_project_admin()?;
     if body.upload.is_some() || body.copy_of.is_some() {
         return Err(Problem::new(Code::BadRequest, "an empty ISO image has no source").action("use `POST /v1/disks`"));
@@ -161,7 +152,7 @@ pub async fn create_iso(
 /// `blank` is the origin of a disk that is neither uploaded nor copied.
 async fn create_from(
     writer: &Writer,
-    body: DiskRequest,
+    body: DiskCreate,
     id: Option<ChosenId>,
     blank: DiskOrigin,
 ) -> Result<WriteResponse, Problem> {
@@ -169,7 +160,7 @@ async fn create_from(
         writer.reject_without_admin_cluster()?;
     }
     writer.reject_without_role(UserRole::Operator, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
-    let DiskRequest {
+    let DiskCreate {
         name,
         storage,
         bytes,
@@ -231,11 +222,7 @@ pub async fn change(writer: &Writer, name: &str, body: DiskPatch) -> Result<Writ
     writer.write(StorageCommand::DiskChange { disk, name: body.name, wipe: body.wipe }.into()).await
 }
 
-pub async fn overwrite(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    overwrite_with(writer, name, OverwriteCreate::default()).await
-}
-
-pub async fn overwrite_with(writer: &Writer, name: &str, body: OverwriteCreate) -> Result<WriteResponse, Problem> {
+pub async fn overwrite(writer: &Writer, name: &str, body: OverwriteCreate) -> Result<WriteResponse, Problem> {
     let disk = writer.disk(name).await?;
     let command = match (body.in_place, body.format, body.bytes) {
         (false, None, None) => StorageCommand::DiskOverwrite { disk },

@@ -2,8 +2,7 @@
 
 use hostd_agent::host_network::{check_with_options_on_host, neighbors_of};
 use hostd_api::network::{
-    HostNetworkBody, HostNetworkDetails, HostNetworkRequest, HostNetworkView, NetworkRoleBody, NetworkRoleView,
-    host_name,
+    HostNetworkBody, HostNetworkDetails, HostNetworkView, NetworkRoleBody, NetworkRoleView, host_name,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
@@ -41,14 +40,6 @@ pub async fn neighbors(reader: &Reader, host: &str) -> Result<List<LldpNeighbor>
 }
 
 pub async fn change(writer: &Writer, host: &str, body: HostNetworkBody) -> Result<WriteResponse, Problem> {
-    change_with_options(writer, host, body.into()).await
-}
-
-pub async fn change_with_options(
-    writer: &Writer,
-    host: &str,
-    body: HostNetworkRequest,
-) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let (member, host, change) = (&writer.host.member, writer.host(host).await?, body.change());
     let options = body.options.clone().unwrap_or_default().normalized();

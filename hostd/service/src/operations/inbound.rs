@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use hostd_api::Problem;
 use hostd_api::network::{
     ApiAddressBody, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView, FloatingRangeView,
-    PortForwardCreate, PortForwardRequest, PortForwardView,
+    PortForwardCreate, PortForwardView,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
@@ -24,12 +24,7 @@ pub async fn forwards(reader: &Reader, query: &ReadQuery) -> Result<List<PortFor
 }
 
 pub async fn create_forward(writer: &Writer, body: PortForwardCreate) -> Result<WriteResponse, Problem> {
-    let PortForwardCreate { protocol, port, vm, nic, target_port } = body;
-    create_forwards(writer, PortForwardRequest { protocol, port, vm, nic, target_port, last_port: None }).await
-}
-
-pub async fn create_forwards(writer: &Writer, body: PortForwardRequest) -> Result<WriteResponse, Problem> {
-    let PortForwardRequest { protocol, port, vm, nic, target_port, last_port } = body;
+    let PortForwardCreate { protocol, port, vm, nic, target_port, last_port } = body;
     let (to, target_port) = (choose(writer, &vm, nic).await?, target_port.unwrap_or(port));
     let command = match last_port {
         Some(last) => {

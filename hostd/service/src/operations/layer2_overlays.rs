@@ -4,7 +4,7 @@ use hostd_api::Problem;
 use hostd_api::network::NetworkPatch;
 use hostd_api::write::WriteResponse;
 use statemachine::Rejection;
-use statemachine::command::{OverlayOptionsChange, TrafficCommand};
+use statemachine::command::TrafficCommand;
 use statemachine::network::{Network, PhysicalNetwork};
 
 use super::Writer;
@@ -12,13 +12,8 @@ use super::networks::{check_mtu, cluster_address, write_if_supported};
 
 const VLAN_TAG_BYTES: u16 = 4;
 
-pub(super) async fn create(
-    writer: &Writer,
-    name: &str,
-    settings: &NetworkPatch,
-    options: &OverlayOptionsChange,
-) -> Result<WriteResponse, Problem> {
-    check_settings(settings, options)?;
+pub(super) async fn create(writer: &Writer, name: &str, settings: &NetworkPatch) -> Result<WriteResponse, Problem> {
+    check_settings(settings)?;
     if settings.required.is_some() {
         return Err(invalid("a new layer 2 overlay cannot be required; create it first, and then change it").into());
     }
@@ -36,9 +31,8 @@ pub(super) async fn change(
     name: &str,
     known: &PhysicalNetwork,
     patch: &NetworkPatch,
-    options: &OverlayOptionsChange,
 ) -> Result<WriteResponse, Problem> {
-    check_settings(patch, options)?;
+    check_settings(patch)?;
     let NetworkPatch { mtu, encrypted, required, .. } = *patch;
     let encrypts = encrypted == Some(true);
     if encrypts || mtu.is_some() {
@@ -48,9 +42,9 @@ pub(super) async fn change(
     if encrypts { write_if_supported(writer, name, true, command).await } else { writer.write(command).await }
 }
 
-fn check_settings(settings: &NetworkPatch, options: &OverlayOptionsChange) -> Result<(), Rejection> {
+fn check_settings(settings: &NetworkPatch) -> Result<(), Rejection> {
     let others = NetworkPatch { mtu: None, encrypted: None, required: None, ..settings.clone() };
-    match others == NetworkPatch::default() && *options == OverlayOptionsChange::default() {
+    match others == NetworkPatch::default() {
         true => Ok(()),
         false => Err(invalid(
             "a layer 2 overlay has no subnet, NAT, IPv6, allowed destinations, router, outbound settings, VLAN or \

@@ -4,8 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use hostd_api::Problem;
 use hostd_api::network::{
-    FullNetworkDetails, FullNetworkView, NetworkCreate, NetworkCreateRequest, NetworkDetails, NetworkPatch,
-    NetworkPatchRequest, NetworkView,
+    FullNetworkDetails, FullNetworkView, NetworkCreate, NetworkDetails, NetworkPatch, NetworkView,
 };
 use hostd_api::problem::Code;
 use hostd_api::project::RequiredGroup;
@@ -149,18 +148,14 @@ pub async fn set_dhcp_options(
 }
 
 pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteResponse, Problem> {
-    let (name, settings) = body.into_parts();
-    create_with_options(writer, NetworkCreateRequest::new(name, settings, OverlayOptionsChange::default())).await
-}
-
-pub async fn create_with_options(writer: &Writer, body: NetworkCreateRequest) -> Result<WriteResponse, Problem> {
-    let (is_layer2, (name, settings, options)) = (body.layer2, body.into_parts());
+    let (is_layer2, (name, settings)) = (body.layer2, body.into_parts());
+    let options = settings.options();
     writer.require_site_admin()?;
     if is_layer2 {
-        return layer2_overlays::create(writer, &name, &settings, &options).await;
+        return layer2_overlays::create(writer, &name, &settings).await;
     }
     if settings.has_segment() {
-        let settings = physical_networks::settings(writer, settings, &options).await?;
+        let settings = physical_networks::settings(writer, settings).await?;
         return writer.write(Command::PhysicalNetworkCreate { name, settings }).await;
     }
     if settings.has_physical_settings() {
@@ -194,16 +189,8 @@ pub async fn create_with_options(writer: &Writer, body: NetworkCreateRequest) ->
 }
 
 pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<WriteResponse, Problem> {
-    change_with_options(writer, name, NetworkPatchRequest::new(patch, OverlayOptionsChange::default())).await
-}
-
-pub async fn change_with_options(
-    writer: &Writer,
-    name: &str,
-    body: NetworkPatchRequest,
-) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    let (patch, options) = body.into_parts();
+    let options = patch.options();
     let has_options = options != OverlayOptionsChange::default();
     let not_found = || Rejection::NotFound { noun: EntityKind::Network, name: crate::text::one_line(name, 64) };
     let find = |state: &State| {
@@ -211,11 +198,11 @@ pub async fn change_with_options(
     };
     let physical = writer.named(find).await?;
     if let Some(known) = physical.as_ref().filter(|it| it.is_layer2_overlay()) {
-        return layer2_overlays::change(writer, name, known, &patch, &options).await;
+        return layer2_overlays::change(writer, name, known, &patch).await;
     }
     // `decide` rejects the settings of the other kind.
     if patch.has_physical_settings() || !patch.has_overlay_settings() && physical.is_some() {
-        let settings = physical_networks::settings(writer, patch, &options).await?;
+        let settings = physical_networks::settings(writer, patch).await?;
         return writer.write(Command::PhysicalNetworkChange { name: name.to_owned(), settings }).await;
     }
     let encrypts = patch.encrypted == Some(true);

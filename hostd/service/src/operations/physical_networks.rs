@@ -1,6 +1,6 @@
 //! The operations that only physical networks have, MAC pools, and the links of NICs.
 
-use hostd_api::network::{MacPoolBody, MacPoolView, NetworkPatch, ProfileBody, ProfileRequest};
+use hostd_api::network::{MacPoolBody, MacPoolView, NetworkPatch, ProfileBody};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::write::WriteResponse;
@@ -13,12 +13,8 @@ use statemachine::{Rejection, State};
 
 use super::{Reader, Writer};
 
-pub(super) async fn settings(
-    writer: &Writer,
-    patch: NetworkPatch,
-    options: &OverlayOptionsChange,
-) -> Result<PhysicalSettings, Problem> {
-    if *options != OverlayOptionsChange::default() {
+pub(super) async fn settings(writer: &Writer, patch: NetworkPatch) -> Result<PhysicalSettings, Problem> {
+    if patch.options() != OverlayOptionsChange::default() {
         let why = "a physical network has no router and no outbound settings, because its LAN routes its traffic; omit \
                    these settings";
         return Err(Rejection::Invalid { field: "network".to_owned(), why: why.to_owned() }.into());
@@ -36,30 +32,23 @@ pub(super) async fn settings(
     Ok(PhysicalSettings { uplink, host_uplinks, vlan, mtu, required })
 }
 
-/// Without a body, it deletes the profile.
+pub async fn remove_profile(writer: &Writer, network: String, name: String) -> Result<WriteResponse, Problem> {
+    writer.write(Command::NicProfileSet { network, name, settings: None }).await
+}
+
 pub async fn set_profile(
     writer: &Writer,
     network: String,
     name: String,
-    body: Option<ProfileBody>,
+    body: ProfileBody,
 ) -> Result<WriteResponse, Problem> {
-    let settings = body.map(|ProfileBody { filter, trunk }| ProfileSettings { filter, trunk });
-    writer.write(Command::NicProfileSet { network, name, settings }).await
-}
-
-pub async fn set_profile_with_options(
-    writer: &Writer,
-    network: String,
-    name: String,
-    body: ProfileRequest,
-) -> Result<WriteResponse, Problem> {
-    let ProfileRequest { filter, trunk, address_filter, isolated } = body;
+    let ProfileBody { filter, trunk, address_filter, isolated } = body;
+    let settings = ProfileSettings { filter, trunk };
     let options = ProfileOptionsChange { address_filter, isolated };
     // The command with options needs feature level 13.
     if options == ProfileOptionsChange::default() {
-        return set_profile(writer, network, name, Some(ProfileBody { filter, trunk })).await;
+        return writer.write(Command::NicProfileSet { network, name, settings: Some(settings) }).await;
     }
-    let settings = ProfileSettings { filter, trunk };
     writer.write(TrafficCommand::ProfileSet { network, name, settings, options }.into()).await
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use hostd_api::Problem;
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::storage::{SnapshotDetails, SnapshotRequest, SnapshotRestore, VmSnapshots, find};
+use hostd_api::storage::{SnapshotCreate, SnapshotDetails, SnapshotRestore, VmSnapshots, find};
 use hostd_api::write::WriteResponse;
 use statemachine::command::StorageCommand;
 use statemachine::storage::{DiskId, SnapshotId, SnapshotSchedule, disks_of};
@@ -43,9 +43,9 @@ pub async fn list(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
     reader.item(query, |state| reader.caller.vm(state, name).map(|(vm, _)| VmSnapshots::of(state, vm))).await
 }
 
-pub async fn create(writer: &Writer, name: &str, body: impl Into<SnapshotRequest>) -> Result<WriteResponse, Problem> {
+pub async fn create(writer: &Writer, name: &str, body: SnapshotCreate) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
-    let SnapshotRequest { name, note, memory, disks } = body.into();
+    let SnapshotCreate { name, note, memory, disks } = body;
     let Some(names) = disks else {
         return writer.write(StorageCommand::SnapshotCreate { vm, name, note, memory }.into()).await;
     };

@@ -6,7 +6,7 @@ use hostd_api::pool_member::PoolVmBody;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{
-    OriginalBody, PoolBody, PoolSetBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone, find,
+    OriginalBody, PoolBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone, find,
 };
 use hostd_api::write::WriteResponse;
 use statemachine::command::{CloneSource, Command, InventoryCommand, StorageCommand, VmCopy};
@@ -143,11 +143,6 @@ pub async fn pools(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Po
 
 /// Creates a pool, or changes the fields that the body names.
 pub async fn set_pool(writer: &Writer, name: String, body: PoolBody) -> Result<WriteResponse, Problem> {
-    set_pool_with(writer, name, body.with_keep_tpm(None)).await
-}
-
-/// Like [`set_pool`], and can choose whether the VMs keep the TPM keys of the template.
-pub async fn set_pool_with(writer: &Writer, name: String, body: PoolSetBody) -> Result<WriteResponse, Problem> {
     let fold = writer.current_fold().await?;
     let before = fold.state.pools.get(&names::normal(&name));
     let template = match &body.template {

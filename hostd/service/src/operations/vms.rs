@@ -10,9 +10,7 @@ use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
 use hostd_api::spec::VmSpecBody;
 use hostd_api::update::VmUpdate;
-use hostd_api::vm::{
-    PlacementExplanationView, ShutdownQuery, VmCreate, VmMemory, VmPatch, VmRunOnce, VmRunOnceBody, VmView,
-};
+use hostd_api::vm::{PlacementExplanationView, ShutdownQuery, VmCreate, VmMemory, VmPatch, VmRunOnceBody, VmView};
 use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
@@ -77,18 +75,13 @@ pub async fn start(writer: &Writer, name: &str, host: Option<&str>) -> Result<Wr
     writer.write(Command::VmStart { vm, host }).await
 }
 
-/// Starts a stopped VM with a boot order or CD-ROM images for this run only.
-pub async fn run_once(writer: &Writer, name: &str, body: VmRunOnce) -> Result<WriteResponse, Problem> {
-    run_once_with(writer, name, body.into()).await
-}
-
-/// Like [`run_once`], also with cloud-init settings or an unattend file.
-pub async fn run_once_with(writer: &Writer, name: &str, body: VmRunOnceBody) -> Result<WriteResponse, Problem> {
+/// Starts a stopped VM with a boot order, CD-ROM images or an initialization for this run only.
+pub async fn run_once(writer: &Writer, name: &str, body: VmRunOnceBody) -> Result<WriteResponse, Problem> {
     let (vm, host) = vm_and_host(writer, name, body.host.as_deref()).await?;
     let texts = [&body.password, &body.product_key, &body.domain_password].map(Option::as_ref);
     let (writer, SealedSecrets(secrets)) = SealedSecrets::of(writer, texts, &(vm, &body)).await?;
     let paths = body.cdroms.clone().unwrap_or_default();
-    let settings = VmRunOnce { host: None, boot_order: body.boot_order, cdroms: body.cdroms }.into_settings();
+    let settings = body.settings();
     let VmRunOnceBody { mut first_boot, mut unattend, dns_search, sysprep, .. } = body;
     guest_secrets::seal_documents(&writer, &mut first_boot, &mut unattend, Some(vm)).await?;
     let initialization = Box::new(RunInitialization { first_boot, unattend, dns_search, sysprep, secrets });

@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use backup_protocol::{BackupInfo, ENCRYPTED_KEY, OBJECT_KEY, PROJECT_KEY};
 use hostd_api::Problem;
-use hostd_api::backup::{
-    BackupCreateRequest, BackupRestore, ObjectBackupStatus, RestoreMode, RestoreResponse, global_id,
-};
+use hostd_api::backup::{BackupCreate, BackupRestore, ObjectBackupStatus, RestoreMode, RestoreResponse, global_id};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::find;
@@ -43,23 +41,19 @@ pub(super) fn named(state: &State, text: &str) -> Vec<BackupObject> {
     lost.chain(state.find_disk(text).map(BackupObject::Disk)).chain(templates).collect()
 }
 
-pub async fn back_up_disk(writer: &Writer, disk: &str, body: BackupCreateRequest) -> Result<WriteResponse, Problem> {
+pub async fn back_up_disk(writer: &Writer, disk: &str, body: BackupCreate) -> Result<WriteResponse, Problem> {
     writer.require_site_or_project_admin()?;
     let disk = writer.disk(disk).await?;
     create(writer, BackupObject::Disk(disk), body).await
 }
 
-pub async fn back_up_template(
-    writer: &Writer,
-    template: &str,
-    body: BackupCreateRequest,
-) -> Result<WriteResponse, Problem> {
+pub async fn back_up_template(writer: &Writer, template: &str, body: BackupCreate) -> Result<WriteResponse, Problem> {
     writer.require_site_or_project_admin()?;
     let template = templates::template(writer, template).await?;
     create(writer, BackupObject::Template(template), body).await
 }
 
-async fn create(writer: &Writer, object: BackupObject, body: BackupCreateRequest) -> Result<WriteResponse, Problem> {
+async fn create(writer: &Writer, object: BackupObject, body: BackupCreate) -> Result<WriteResponse, Problem> {
     let repository = match body.repository {
         Some(name) => names::normal(&name),
         None => tasks::only_repository(writer).await?,

@@ -2,8 +2,7 @@
 
 use backup_protocol::{Access, Operation, Response, Secret};
 use hostd_api::backup::{
-    RecoveryKey, RepositoryAdd, RepositoryAddRequest, RepositoryAddResponse, RepositoryPatch, RepositorySettingsView,
-    RepositoryView,
+    RecoveryKey, RepositoryAddRequest, RepositoryAddResponse, RepositoryPatch, RepositorySettingsView, RepositoryView,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
@@ -41,14 +40,10 @@ pub async fn list_settings(reader: &Reader, query: &ReadQuery) -> Result<List<Re
     reader.list(query, RepositorySettingsView::all).await
 }
 
-pub async fn add(writer: &Writer, body: RepositoryAdd) -> Result<WriteResponse, Problem> {
-    add_with(writer, body.into()).await
-}
-
 /// Also checks the repository on all hosts, which get its key from the log. A repeated request repeats that check.
 pub async fn add_and_check(writer: &Writer, body: RepositoryAddRequest) -> Result<RepositoryAddResponse, Problem> {
     let (name, is_imported) = (names::normal(&body.name), body.key.is_some());
-    let write = add_with(writer, body).await?;
+    let write = add(writer, body).await?;
     if writer.dry_run {
         return Ok(RepositoryAddResponse { write, warnings: Vec::new() });
     }
@@ -59,7 +54,7 @@ pub async fn add_and_check(writer: &Writer, body: RepositoryAddRequest) -> Resul
 }
 
 /// A new repository enters the log before it is created, so that none exists whose key was lost with a response.
-pub async fn add_with(writer: &Writer, body: RepositoryAddRequest) -> Result<WriteResponse, Problem> {
+async fn add(writer: &Writer, body: RepositoryAddRequest) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let proxy = body.proxy.as_deref().map(proxy_url).transpose()?;
     let mut settings = RepositorySettings { proxy, ..RepositorySettings::default() };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hostd_api::Problem;
-use hostd_api::backup::{BackupCreate, BackupCreateRequest, BackupTaskView};
+use hostd_api::backup::{BackupCreate, BackupTaskView};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::find;
@@ -71,10 +71,6 @@ fn task_id(text: &str) -> Result<Seq, Rejection> {
 }
 
 pub async fn create(writer: &Writer, vm: &str, body: BackupCreate) -> Result<WriteResponse, Problem> {
-    create_with(writer, vm, body.into()).await
-}
-
-pub async fn create_with(writer: &Writer, vm: &str, body: BackupCreateRequest) -> Result<WriteResponse, Problem> {
     writer.require_site_or_project_admin()?;
     let vm = writer.vm(vm).await?;
     let repository = match body.repository {

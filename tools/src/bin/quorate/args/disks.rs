@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use hostd_api::storage::DiskRequest;
+use hostd_api::storage::DiskCreate;
 use ring::digest;
 use statemachine::state::DiskBus;
 use statemachine::storage::{Allocation, ImageFormat};
@@ -71,10 +71,10 @@ pub struct NewDiskArgs {
 }
 
 impl NewDiskArgs {
-    pub fn named(self, name: String) -> DiskRequest {
+    pub fn named(self, name: String) -> DiskCreate {
         let NewDiskArgs { size: bytes, storage, preallocated, shareable, wipe, encrypted } = self;
         let allocation = preallocated.then_some(Allocation::Preallocated);
-        DiskRequest { name, storage, bytes, allocation, shareable, wipe, encrypted, ..DiskRequest::default() }
+        DiskCreate { name, storage, bytes, allocation, shareable, wipe, encrypted, ..DiskCreate::default() }
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use hostd_api::backup::{
-    BackupCreate, BackupCreateRequest, BackupGroupCreate, BackupKind, BackupPatch, BackupRestore, BackupScheduleBody,
-    BackupScheduleDetails, BackupScheduleView, BackupStatus, BackupTaskView, RestoreMode, RestoreResponse,
+    BackupCreate, BackupGroupCreate, BackupKind, BackupPatch, BackupRestore, BackupScheduleBody, BackupScheduleDetails,
+    BackupScheduleView, BackupStatus, BackupTaskView, RestoreMode, RestoreResponse,
 };
 use hostd_api::display::{moment, printable};
 use hostd_api::read::{Item, List, ReadQuery};
@@ -42,8 +42,7 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             finish(context, &response).await
         }
         BackupCommand::Create { vm, place, full, .. } => {
-            let mut body = BackupCreateRequest::from(BackupCreate { repository: place.repository });
-            body.full = full;
+            let body = BackupCreate { repository: place.repository, full };
             let response = client.post(&["v1", "vms", &vm, "backups"], &body).await?;
             warn_of_excluded_disks(context, &vm).await?;
             finish(context, &response).await

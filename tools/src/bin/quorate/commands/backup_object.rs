@@ -30,7 +30,7 @@ pub async fn create(
     repository: Option<String>,
 ) -> Result<WriteResponse, Failure> {
     let collection = if kind == BackupKind::Template { "templates" } else { "disks" };
-    Ok(context.client.post(&["v1", collection, name, "backups"], &BackupCreate { repository }).await?)
+    Ok(context.client.post(&["v1", collection, name, "backups"], &BackupCreate { repository, full: false }).await?)
 }
 
 pub async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use hostd_api::inventory::WithId;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{
-    ContentQuery, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskRequest, DiskResize, DiskView, DomainView,
+    ContentQuery, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, DomainView,
 };
 use hostd_api::vm::{EmptyBody, PlugBody, VmPatch};
 use hostd_api::write::WriteResponse;
@@ -37,8 +37,7 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             finish(context, &response, &format!("disk {name} created")).await
         }
         DiskCommand::Copy { original, name, disk } => {
-            let response =
-                create(context, &DiskRequest { copy_of: Some(original), ..disk.named(name.clone()) }).await?;
+            let response = create(context, &DiskCreate { copy_of: Some(original), ..disk.named(name.clone()) }).await?;
             finish(context, &response, &format!("disk {name} created")).await
         }
         DiskCommand::Upload { file, name, format, checksum, thin, disk } => {
@@ -118,7 +117,7 @@ async fn unchanged_disk(context: &Context, response: &WriteResponse, kind: JobKi
 
 /// On a file domain, a raw image becomes a sparse volume without being copied. On LUNs or with encryption, that
 /// would allocate all of it.
-async fn stays_raw(context: &Context, image: &ImageFile, new: &DiskRequest) -> Result<bool, Failure> {
+async fn stays_raw(context: &Context, image: &ImageFile, new: &DiskCreate) -> Result<bool, Failure> {
     if image.format != ImageFormat::Raw || new.allocation.is_some() || new.bytes.is_some() {
         return Ok(false);
     }
@@ -154,7 +153,7 @@ pub async fn find(context: &Context, disk: &str) -> Result<Option<DiskView>, Fai
     }
 }
 
-pub async fn create(context: &Context, body: &DiskRequest) -> Result<WriteResponse, Failure> {
+pub async fn create(context: &Context, body: &DiskCreate) -> Result<WriteResponse, Failure> {
     let mut created = context.client.post(&["v1", "disks"], body).await;
     if let Err(ClientError::Problem(problem)) = &mut created
         && problem.status == 403

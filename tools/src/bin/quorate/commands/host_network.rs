@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hostd_api::cluster::ClusterView;
-use hostd_api::network::{HostNetworkDetails, HostNetworkRequest, NetworkRoleBody, NetworkRoleView};
+use hostd_api::network::{HostNetworkBody, HostNetworkDetails, NetworkRoleBody, NetworkRoleView};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
@@ -136,7 +136,7 @@ async fn change(
     &TrialArgs { timeout, discard, skip_checks }: &TrialArgs,
 ) -> Result<(), Failure> {
     let timeout_s = Some(timeout.as_secs().try_into().unwrap_or(u16::MAX));
-    let body = HostNetworkRequest {
+    let body = HostNetworkBody {
         config,
         expected: Some(current.view.config),
         options: Some(options.clone()),

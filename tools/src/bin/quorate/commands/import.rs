@@ -6,7 +6,7 @@ use std::path::Path;
 use hostd_api::display::printable;
 use hostd_api::host_device::DeviceMappingView;
 use hostd_api::read::List;
-use hostd_api::storage::DiskRequest;
+use hostd_api::storage::DiskCreate;
 use hostd_api::write::WriteResponse;
 use hostd_client::client::ClientError;
 use serde::Serialize;
@@ -227,7 +227,7 @@ async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Re
             "only an OVF package contains its disks; import without --upload, then run `quorate disk adopt`",
         )
     };
-    let body = DiskRequest { storage: args.storage.clone(), ..DiskRequest::default() };
+    let body = DiskCreate { storage: args.storage.clone(), ..DiskCreate::default() };
     // A pipe can be read only once.
     let envelope = args.file.is_file().then(|| ovf_package::definition(&args.file));
     let envelope = envelope.transpose().map_err(|why| failure(&args.file, why))?.unwrap_or_default();
@@ -240,7 +240,7 @@ async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Re
             Ok(NewDisk { body: body.clone(), file: Some(file) })
         }
         Location::Empty { bytes } => {
-            Ok(NewDisk { body: DiskRequest { bytes: Some(bytes.next_multiple_of(512)), ..body.clone() }, file: None })
+            Ok(NewDisk { body: DiskCreate { bytes: Some(bytes.next_multiple_of(512)), ..body.clone() }, file: None })
         }
         _ => Err(no_package()),
     };

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use hostd_api::PORT;
 use hostd_api::network::{
     ApiAddressBody, ApiAddressStatus, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView,
-    FloatingRangeView, PortForwardRequest, PortForwardView,
+    FloatingRangeView, PortForwardCreate, PortForwardView,
 };
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
@@ -36,8 +36,7 @@ pub async fn forward(context: &Context, command: ForwardCommand) -> Result<(), F
             let targets = port.describe_from(target_port.unwrap_or(port.first));
             let text = format!("{port} of every host now leads to {targets} of {vm}");
             let last_port = (port.last != port.first).then_some(port.last);
-            let body =
-                PortForwardRequest { protocol: port.protocol, port: port.first, vm, nic, target_port, last_port };
+            let body = PortForwardCreate { protocol: port.protocol, port: port.first, vm, nic, target_port, last_port };
             done(context, &client.post(&FORWARDS, &body).await?, &text)
         }
         ForwardCommand::Delete { port } => {

@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use hostd_api::network::{
-    FullNetworkDetails, FullNetworkView, NetworkCreate, NetworkCreateRequest, NetworkDetails, NetworkPatch,
-    NetworkPatchRequest, NetworkView,
+    FullNetworkDetails, FullNetworkView, NetworkCreate, NetworkDetails, NetworkPatch, NetworkView,
 };
 use hostd_api::project::RequiredGroup;
 use hostd_api::read::{Item, List};
@@ -13,7 +12,6 @@ use hostd_api::site::Membership;
 use hostd_api::vm::VmCreate;
 use hostd_api::write::WriteResponse;
 use hostd_client::client::ClientError;
-use statemachine::command::OverlayOptionsChange;
 use statemachine::names;
 use statemachine::network::Network;
 use statemachine::state::{FirstBoot, FirstUser, Nic, OsKind};
@@ -46,9 +44,9 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
             return group.map_or(Ok(()), |group| output::print(&format!("\nrequired security group: {group}\n")));
         }
         NetworkCommand::Create { name, layer2, settings } => {
-            let (settings, options) = patch(settings)?;
+            let settings = patch(settings)?;
             let needs_check = settings.has_segment();
-            let body = NetworkCreateRequest { layer2, ..NetworkCreateRequest::new(name.clone(), settings, options) };
+            let body = NetworkCreate { layer2, ..NetworkCreate::new(name.clone(), settings) };
             let response = client.post(&PATH, &body).await?;
             (name, response, "created", needs_check)
         }
@@ -62,7 +60,7 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
         NetworkCommand::MacPool(command) => return physical_network::mac_pool(context, command).await,
         NetworkCommand::Profile(command) => return physical_network::profile(context, command).await,
         NetworkCommand::Set { name, settings, no_allow, require_group: Some(group) } => {
-            if no_allow || patch(settings)? != Default::default() {
+            if no_allow || patch(settings)? != NetworkPatch::default() {
                 return Err(Failure::Usage(
                     "--require-group conflicts with other options; run two commands".to_owned(),
                 ));
@@ -72,10 +70,9 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
             (name, response, "updated", false)
         }
         NetworkCommand::Set { name, settings, no_allow, require_group: None } => {
-            let (mut patch, options) = patch(settings)?;
+            let mut patch = patch(settings)?;
             patch.allow = patch.allow.or(no_allow.then(Vec::new));
-            let body = NetworkPatchRequest::new(patch.clone(), options);
-            if body == NetworkPatchRequest::default() {
+            if patch == NetworkPatch::default() {
                 return Err(Failure::Usage("no change specified; see `quorate network set --help`".to_owned()));
             }
             // If the network cannot be read, the write reports why.
@@ -86,7 +83,7 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
                 .and_then(NetworkView::overlay)
                 .filter(|_| patch.allow.is_some())
                 .map_or(&[][..], |overlay| &overlay.allow);
-            let response = client.patch(&["v1", "networks", &name], &body).await?;
+            let response = client.patch(&["v1", "networks", &name], &patch).await?;
             for range in before.iter().filter(|range| !patch.allow.iter().flatten().any(|new| new.contains(*range))) {
                 output::warn(&format!("{range} is no longer among the allowed destinations of network {name}"));
             }
@@ -94,7 +91,7 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
             if subnets.is_some_and(|(old, new)| old != new && new.contains(&old)) {
                 output::advise(format, "running guests reach the added addresses after they renew their DHCP lease");
             }
-            if body.router.is_some() {
+            if patch.router.is_some() {
                 output::advise(format, "running guests receive the changed routes when they renew their DHCP lease");
             }
             (name, response, "updated", is_physical && (patch.has_segment() || patch.mtu.is_some()))
@@ -111,16 +108,23 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
     Ok(())
 }
 
-fn patch(args: NetworkArgs) -> Result<(NetworkPatch, OverlayOptionsChange), Failure> {
+fn patch(args: NetworkArgs) -> Result<NetworkPatch, Failure> {
     let NetworkArgs { subnet, mtu, nat, encrypt: encrypted, allow, ipv6, vlan, uplink, required, .. } = args;
-    let options = OverlayOptionsChange {
+    let allow = (!allow.is_empty()).then_some(allow);
+    let mut patch = NetworkPatch {
+        subnet,
+        mtu,
+        nat,
+        encrypted,
+        allow,
+        ipv6,
+        vlan,
+        required,
         router: args.router.map(|router| (router != "none").then_some(router)),
         outbound_addresses: args.outbound_addresses.map(|range| range.0),
         outbound_ipv6: args.outbound_ipv6,
+        ..NetworkPatch::default()
     };
-    let allow = (!allow.is_empty()).then_some(allow);
-    let mut patch =
-        NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, required, ..NetworkPatch::default() };
     for text in uplink {
         let previous = match text.split_once('=') {
             Some((host, name)) => patch.host_uplinks.insert(host.to_owned(), name.to_owned()),
@@ -131,7 +135,7 @@ fn patch(args: NetworkArgs) -> Result<(NetworkPatch, OverlayOptionsChange), Fail
             return Err(Failure::Usage(why));
         }
     }
-    Ok((patch, options))
+    Ok(patch)
 }
 
 pub async fn list(context: &Context) -> Result<List<NetworkView>, ClientError> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hostd_api::host_device::VfProfileBody;
-use hostd_api::network::{BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheckDetails, ProfileRequest};
+use hostd_api::network::{BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheckDetails, ProfileBody};
 use hostd_api::read::List;
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
@@ -87,7 +87,7 @@ pub async fn profile(context: &Context, command: ProfileCommand) -> Result<(), F
             (network, name, response, "set")
         }
         ProfileCommand::Set { network, name, filter, trunk, address_filter, isolated, vf_mapping: None } => {
-            let body = ProfileRequest { filter, trunk: trunk.map(|trunk| trunk.0), address_filter, isolated };
+            let body = ProfileBody { filter, trunk: trunk.map(|trunk| trunk.0), address_filter, isolated };
             let response = context.client.put(&["v1", "networks", &network, "profiles", &name], &body).await?;
             (network, name, response, "set")
         }

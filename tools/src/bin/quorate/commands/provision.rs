@@ -7,7 +7,7 @@ use std::path::Path;
 
 use hostd_api::inventory::{ChosenId, WithId};
 use hostd_api::spec::{DiskBody, VmSpecBody};
-use hostd_api::storage::{DiskRequest, DiskView, OriginalBody, VmClone};
+use hostd_api::storage::{DiskCreate, DiskView, OriginalBody, VmClone};
 use hostd_api::vm::{VmCreate, VmPatch};
 use hostd_api::write::WriteResponse;
 use hostd_client::client::ClientError;
@@ -22,7 +22,7 @@ use crate::exit::Failure;
 
 /// A disk to create for the VM.
 pub struct NewDisk {
-    pub body: DiskRequest,
+    pub body: DiskCreate,
     pub file: Option<ImageFile>,
 }
 
@@ -83,7 +83,7 @@ pub async fn create(
         cdroms.push(format!("{DISK_PREFIX}{id}"));
     }
     let mut root = NewDisk {
-        body: DiskRequest { bytes: size, storage: storage.clone(), encrypted, ..DiskRequest::default() },
+        body: DiskCreate { bytes: size, storage: storage.clone(), encrypted, ..DiskCreate::default() },
         file: None,
     };
     if let Some(path) = image {
@@ -195,7 +195,7 @@ async fn ensure_iso(
         crate::output::advise(context.format, &format!("using the existing ISO image {}", known.name));
         return Ok(known.id.to_string());
     }
-    let announced = iso.announce(context, DiskRequest { name: iso.name(), storage, ..DiskRequest::default() }).await?;
+    let announced = iso.announce(context, DiskCreate { name: iso.name(), storage, ..DiskCreate::default() }).await?;
     iso.send(context, &announced).await.map(|()| announced.id.unwrap_or_default())
 }
 
@@ -218,7 +218,7 @@ pub async fn with_disks(
     let (mut announced, mut vm) = (Vec::new(), None);
     let made = async {
         for (device, new) in body.spec.disks.iter_mut().flatten().zip(&disks) {
-            let create = DiskRequest { name: disk_name(&device.id), with_vm: true, ..new.body.clone() };
+            let create = DiskCreate { name: disk_name(&device.id), with_vm: true, ..new.body.clone() };
             let response = create_disk(context, create, new.file.as_ref()).await?;
             device.path = format!("{DISK_PREFIX}{}", response.id.as_deref().unwrap_or_default());
             announced.push(response);
@@ -226,7 +226,7 @@ pub async fn with_disks(
         // A definition accepts only variables that are complete.
         if let Some(NewDisk { body: new, file: Some(file) }) = variables {
             let allocation = Some(Allocation::Preallocated);
-            let create = DiskRequest { name: disk_name("efivars"), with_vm: true, allocation, ..new };
+            let create = DiskCreate { name: disk_name("efivars"), with_vm: true, allocation, ..new };
             let id = match uploaded_before(context, &create.name, &file).await? {
                 Some(id) => id,
                 None => {
@@ -259,7 +259,7 @@ pub async fn with_disks(
 }
 
 /// Disk names are unique in the site. If a disk that the user does not see has the name, a number is appended.
-async fn create_disk(context: &Context, body: DiskRequest, file: Option<&ImageFile>) -> Result<WriteResponse, Failure> {
+async fn create_disk(context: &Context, body: DiskCreate, file: Option<&ImageFile>) -> Result<WriteResponse, Failure> {
     let stem: String = body.name.chars().take(names::VM_MAX - 3).collect();
     let (mut body, mut numbers) = (body, 2..100);
     loop {

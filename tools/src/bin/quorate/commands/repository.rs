@@ -4,8 +4,8 @@ use std::path::Path;
 
 use hostd_api::SecretText;
 use hostd_api::backup::{
-    NfsBody, RecoveryKey, RepositoryAdd, RepositoryAddRequest, RepositoryAddResponse, RepositoryPatch,
-    RepositorySettingsView, RepositoryView, S3Body, S3Credentials,
+    NfsBody, RecoveryKey, RepositoryAddRequest, RepositoryAddResponse, RepositoryPatch, RepositorySettingsView,
+    RepositoryView, S3Body, S3Credentials,
 };
 use hostd_api::display::printable;
 use hostd_api::read::List;
@@ -153,9 +153,7 @@ pub fn read_location(args: LocationArgs) -> Result<RepositoryAddRequest, Failure
     let ca = s3_ca_file.map(|path| read_text("CA certificate", &path)).transpose()?;
     let s3 = s3.zip(read_credentials(credentials)?).map(|(url, credentials)| S3Body { url, region, credentials, ca });
     let nfs = nfs.map(|export| NfsBody { export, version: nfs_version });
-    let mut request = RepositoryAddRequest::from(RepositoryAdd { directory, nfs, s3, ..RepositoryAdd::default() });
-    request.proxy = proxy;
-    Ok(request)
+    Ok(RepositoryAddRequest { directory, nfs, s3, proxy, ..RepositoryAddRequest::default() })
 }
 
 async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -> Result<(), Failure> {

@@ -1,7 +1,7 @@
 //! `quorate snapshot ...`.
 
 use hostd_api::read::Item;
-use hostd_api::storage::{SnapshotCreate, SnapshotRequest, SnapshotRestore, VmSnapshots};
+use hostd_api::storage::{SnapshotCreate, SnapshotRestore, VmSnapshots};
 use hostd_api::write::WriteResponse;
 use statemachine::storage::{Consistency, Snapshot, SnapshotSchedule};
 
@@ -24,7 +24,7 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
             super::listed::show_item(context, Item { applied_seq, item: found.ok_or(Failure::NotFound(missing))? })
         }
         SnapshotCommand::Create { vm, name, note, memory, disks } => {
-            let body = SnapshotRequest { name, note, memory, disks: Some(disks).filter(|it| !it.is_empty()) };
+            let body = SnapshotCreate { name, note, memory, disks: Some(disks).filter(|it| !it.is_empty()) };
             let response: WriteResponse = context.client.post(&["v1", "vms", &vm, "snapshots"], &body).await?;
             if context.waiting.no_wait {
                 return finish(context, &response, "").await;

@@ -71,7 +71,7 @@ pub async fn pool(context: &Context, command: PoolCommand) -> Result<(), Failure
         }
         PoolCommand::Create(args) | PoolCommand::Set(args) => {
             let PoolArgs { pool, template, size, prestarted, stateless, keep_tpm } = args;
-            let body = PoolBody { template, size, prestarted, stateless }.with_keep_tpm(keep_tpm);
+            let body = PoolBody { template, size, prestarted, stateless, keep_tpm };
             let response = client.put(&["v1", "pools", &pool], &body).await?;
             confirm(context, &response, &format!("pool {pool} saved; follow its progress with `quorate pool list`"))
         }

@@ -7,7 +7,7 @@ use hostd_api::read::{Item, List};
 use hostd_api::spec::VmSpecBody;
 use hostd_api::update::VmUpdate;
 use hostd_api::vm::{
-    DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRebind, VmRunOnce, VmStart, VmView,
+    DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRebind, VmRunOnceBody, VmStart, VmView,
 };
 use hostd_api::write::WriteResponse;
 use hostd_client::client::ClientError;
@@ -48,7 +48,12 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         VmCommand::Start { vms, host, boot_order, cdrom } => {
             let given = |list: Vec<String>| (!list.is_empty()).then_some(list);
             let images = cdrom.into_iter().map(|path| if path == "none" { String::new() } else { path }).collect();
-            let body = VmRunOnce { host, boot_order: given(boot_order), cdroms: given(images) };
+            let body = VmRunOnceBody {
+                host,
+                boot_order: given(boot_order),
+                cdroms: given(images),
+                ..VmRunOnceBody::default()
+            };
             for_each_vm(context, &vms, async |vm| run_once(context, vm, body.clone()).await).await
         }
         VmCommand::Stop { power_off: true, shutdown, .. } if context.waiting.no_wait && shutdown.timeout.is_some() => {
@@ -406,7 +411,7 @@ async fn start(
     report_start(context, vm, response, timeout, runs).await
 }
 
-async fn run_once(context: &Context, vm: &str, body: VmRunOnce) -> Result<(), Failure> {
+async fn run_once(context: &Context, vm: &str, body: VmRunOnceBody) -> Result<(), Failure> {
     let response = context.client.vm_action(vm, "run-once", &body).await?;
     if body.boot_order.is_none() {
         let advice = "the VM uses its usual boot order; if the image does not come first in it, also use --boot-order";

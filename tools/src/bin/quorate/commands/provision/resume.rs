@@ -3,7 +3,7 @@
 //! The source files may have changed since that run. A VM must not get disks from different states of its source, so
 //! every disk that the run has finished is compared with its file first.
 
-use hostd_api::storage::{DiskRequest, DiskView};
+use hostd_api::storage::{DiskCreate, DiskView};
 use hostd_api::vm::VmView;
 use hostd_api::write::WriteResponse;
 use statemachine::Seq;
@@ -67,7 +67,7 @@ pub(super) async fn run(
     }
     let mut last = None;
     for (disk, new, file) in &waiting {
-        last = Some(file.resume(context, DiskRequest { name: disk.name.clone(), ..new.body.clone() }, &steps).await?);
+        last = Some(file.resume(context, DiskCreate { name: disk.name.clone(), ..new.body.clone() }, &steps).await?);
     }
     let kept: String = complete.iter().map(|(disk, _)| format!(", and disk {}", disk.name)).collect();
     output::warn(&format!("finished the upload of VM {name}; from the interrupted run it keeps its definition{kept}"));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use hostd_api::storage::frames::{ALIGNMENT, Frame};
-use hostd_api::storage::{DiskRequest, UploadRange, UploadView};
+use hostd_api::storage::{DiskCreate, UploadRange, UploadView};
 use hostd_api::write::WriteResponse;
 use indicatif::ProgressBar;
 use reqwest::Body;
@@ -44,7 +44,7 @@ struct Transfer<'a> {
 
 impl ImageFile {
     /// Creates the disk that waits for this file, unless it exists.
-    pub async fn announce(&self, context: &Context, new: DiskRequest) -> Result<WriteResponse, Failure> {
+    pub async fn announce(&self, context: &Context, new: DiskCreate) -> Result<WriteResponse, Failure> {
         self.announce_with_advice(context, new, None).await
     }
 
@@ -54,12 +54,7 @@ impl ImageFile {
     }
 
     /// Finishes the upload of a new VM's disk. `start_over` is the advice for a file that has changed.
-    pub async fn resume(
-        &self,
-        context: &Context,
-        new: DiskRequest,
-        start_over: &str,
-    ) -> Result<WriteResponse, Failure> {
+    pub async fn resume(&self, context: &Context, new: DiskCreate, start_over: &str) -> Result<WriteResponse, Failure> {
         let announced = self.announce_with_advice(context, new, Some(start_over)).await?;
         self.send_with_advice(context, &announced, Some(start_over)).await?;
         Ok(announced)
@@ -68,7 +63,7 @@ impl ImageFile {
     async fn announce_with_advice(
         &self,
         context: &Context,
-        new: DiskRequest,
+        new: DiskCreate,
         start_over: Option<&str>,
     ) -> Result<WriteResponse, Failure> {
         let begun = disk::find(context, &new.name).await?.and_then(|disk| Some((disk.id, disk.job?, disk.upload?)));
@@ -86,7 +81,7 @@ impl ImageFile {
                 Ok(WriteResponse { seq: Seq(job.0), id: Some(disk.to_string()), events: None })
             }
             Some((_, job, _)) => Err(self.mismatch(&new.name, Seq(job.0), start_over)),
-            None => disk::create(context, &DiskRequest { upload: Some(image), ..new }).await,
+            None => disk::create(context, &DiskCreate { upload: Some(image), ..new }).await,
         }
     }
 
