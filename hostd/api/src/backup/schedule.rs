@@ -50,26 +50,9 @@ pub struct BackupScheduleView {
     pub drill: Option<DrillSchedule>,
     /// The number of VMs that the schedule selects now.
     pub selected: usize,
-}
-
-/// An item of `GET /v1/backup-schedules`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct BackupScheduleDetails {
-    #[serde(flatten)]
-    pub schedule: BackupScheduleView,
     /// The selected VMs are backed up together, so that their backups are consistent with each other.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub group: bool,
-}
-
-impl BackupScheduleDetails {
-    pub fn all(state: &State) -> Vec<BackupScheduleDetails> {
-        let details = |schedule: BackupScheduleView| BackupScheduleDetails {
-            group: state.group_schedules.contains(&schedule.name),
-            schedule,
-        };
-        BackupScheduleView::all(state).into_iter().map(details).collect()
-    }
 }
 
 impl BackupScheduleView {
@@ -88,6 +71,7 @@ impl BackupScheduleView {
             rpo_minutes: it.rpo_minutes,
             drill: it.drill.clone(),
             selected: state.vms.iter().filter(|(vm, _)| state.schedule_selects(name, it, **vm)).count(),
+            group: state.group_schedules.contains(name),
         };
         state.backup_schedules.iter().map(view).collect()
     }

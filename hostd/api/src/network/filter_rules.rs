@@ -1,62 +1,10 @@
-//! Security groups with their deny rules, and address sets.
+//! Changes to the deny rules of security groups, and address sets.
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use statemachine::State;
-use statemachine::network::{FilterRule, Rule};
+use statemachine::network::FilterRule;
 use utoipa::ToSchema;
-
-use super::{GroupMember, SecurityGroupDetails, SecurityGroupView};
-
-// The released `SecurityGroupView` can get no field, so this type takes its place in the API.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = SecurityGroupView)]
-pub struct FullGroupView {
-    pub name: String,
-    /// The allow rules that refer to no address set.
-    pub rules: Vec<Rule>,
-    /// The deny rules, and the rules that refer to an address set.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub extended_rules: Vec<FilterRule>,
-    /// The number of NICs that have the group.
-    pub nic_count: usize,
-}
-
-impl FullGroupView {
-    pub fn of(state: &State, SecurityGroupView { name, rules, nic_count }: SecurityGroupView) -> FullGroupView {
-        let extended_rules = state.extended_rules.get(&name).into_iter().flatten().cloned().collect();
-        FullGroupView { name, rules, extended_rules, nic_count }
-    }
-
-    /// With the deny rules first.
-    pub fn all_rules(&self) -> Vec<FilterRule> {
-        let mut all = self.extended_rules.clone();
-        all.extend(self.rules.iter().cloned().map(FilterRule::from));
-        all.sort();
-        all
-    }
-}
-
-impl From<FullGroupView> for SecurityGroupView {
-    fn from(FullGroupView { name, rules, nic_count, .. }: FullGroupView) -> SecurityGroupView {
-        SecurityGroupView { name, rules, nic_count }
-    }
-}
-
-/// `GET /v1/security-groups/{group}`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = SecurityGroupDetails)]
-pub struct FullGroupDetails {
-    #[serde(flatten)]
-    pub group: FullGroupView,
-    pub nics: Vec<GroupMember>,
-}
-
-impl FullGroupDetails {
-    pub fn of(state: &State, SecurityGroupDetails { group, nics }: SecurityGroupDetails) -> FullGroupDetails {
-        FullGroupDetails { group: FullGroupView::of(state, group), nics }
-    }
-}
 
 /// `PATCH /v1/security-groups/{group}/rules`. Both lists take effect together.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]

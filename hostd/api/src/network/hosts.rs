@@ -54,13 +54,6 @@ pub struct HostNetworkView {
     pub edited: Vec<String>,
     /// Whether the last change failed after a reboot, so that the host restored this configuration.
     pub is_restored: bool,
-}
-
-/// `GET /v1/hosts/{host}/network`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct HostNetworkDetails {
-    #[serde(flatten)]
-    pub view: HostNetworkView,
     /// The bond and route options of `config`.
     #[serde(default)]
     #[schema(required = true)]
@@ -128,17 +121,6 @@ impl HostNetworkBody {
     }
 }
 
-impl HostNetworkDetails {
-    pub fn of(state: &State, host: HostId) -> HostNetworkDetails {
-        let known = state.network_options(host);
-        HostNetworkDetails {
-            view: HostNetworkView::of(state, host),
-            options: known.current,
-            pending_options: known.pending,
-        }
-    }
-}
-
 impl HostNetworkView {
     pub fn of(state: &State, host: HostId) -> HostNetworkView {
         let known = state.host_networks.get(&host).cloned().unwrap_or_default();
@@ -149,6 +131,7 @@ impl HostNetworkView {
             let own = roles.clone().filter(|(_, address)| nic.addresses.iter().any(|it| Some(it.addr()) == *address));
             HostNicView { nic: nic.clone(), roles: own.map(|(role, _)| role.to_owned()).collect() }
         });
+        let options = state.network_options(host);
         HostNetworkView {
             host_name: host_name(state, host),
             config: known.status.config,
@@ -157,6 +140,8 @@ impl HostNetworkView {
             last: known.last,
             edited: known.status.edited,
             is_restored: known.status.is_restored,
+            options: options.current,
+            pending_options: options.pending,
         }
     }
 }

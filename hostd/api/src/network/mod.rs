@@ -8,26 +8,22 @@ mod nics;
 mod paths;
 mod physical;
 mod requests;
-mod topology;
 mod traffic;
 
 pub use drop_log::DroppedPackets;
-pub use filter_rules::{
-    AddressSetCreate, AddressSetPatch, AddressSetView, FilterRulesPatch, FullGroupDetails, FullGroupView,
-};
-pub use hosts::{HostNetworkBody, HostNetworkDetails, HostNetworkView, HostNicView, NetworkRoleBody, NetworkRoleView};
+pub use filter_rules::{AddressSetCreate, AddressSetPatch, AddressSetView, FilterRulesPatch};
+pub use hosts::{HostNetworkBody, HostNetworkView, HostNicView, NetworkRoleBody, NetworkRoleView};
 pub use inbound::{
     ApiAddressBody, ApiAddressStatus, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView,
     FloatingRangeView, PortForwardCreate, PortForwardView,
 };
 pub use nics::{FurtherAddressesView, NicAddressesBody, NicNetworkBody};
-pub use paths::{NetworkCheckDetails, PathCheck, path_problems};
+pub use paths::{PathCheck, path_problems};
 pub use physical::{
     BridgeAdopt, HostCheck, MacPoolBody, MacPoolView, NO_LINK, NetworkCheck, NicLink, NicView, PhysicalView,
     ProfileBody,
 };
 pub use requests::{NetworkCreate, NetworkPatch};
-pub use topology::{FullNetworkDetails, FullNetworkView, Layer2View};
 pub use traffic::{
     CaptureBody, ExplainQuery, GroupMember, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch,
     SecurityGroupView,
@@ -38,7 +34,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use statemachine::network::{Network, NicAddress, dns_names};
+use statemachine::network::{Network, NicAddress, OverlayOptions, ProfileOptions, dns_names};
 use statemachine::rejection::EntityKind;
 use statemachine::{HostId, Rejection, State, VmId};
 use utoipa::ToSchema;
@@ -53,6 +49,22 @@ pub struct NetworkView {
     #[serde(flatten)]
     pub kind: NetworkKind,
     pub problems: Vec<NetworkProblem>,
+    /// Only for the kind `layer2`, whose `uplink` names a tunnel instead of an interface.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub layer2: Option<Layer2View>,
+    /// Only for the kind `overlay`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub options: Option<OverlayOptions>,
+    /// The profiles that have an address filter or isolated ports.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub profile_options: BTreeMap<String, ProfileOptions>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Layer2View {
+    pub encrypted: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -90,6 +102,7 @@ pub struct NetworkProblem {
     pub message: String,
 }
 
+/// `GET /v1/networks/{network}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkDetails {
     #[serde(flatten)]
@@ -98,6 +111,15 @@ pub struct NetworkDetails {
     pub addresses: Vec<AddressView>,
     /// The NICs of a physical network.
     pub nics: Vec<NicView>,
+    /// The other networks of its router that the caller may see.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routed_networks: Vec<String>,
+    /// The outbound address of each host, by name. Null: the range has none for that host.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, Option<String>>)]
+    pub host_outbound_addresses: BTreeMap<String, Option<Ipv4Addr>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub further_addresses: Vec<FurtherAddressesView>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -157,8 +179,12 @@ impl NetworkView {
         all
     }
 
+    /// `None` for a layer 2 overlay, also if a host of 0.4 has given it the kind `physical`.
     pub fn physical(&self) -> Option<&PhysicalView> {
-        if let NetworkKind::Physical(physical) = &self.kind { Some(physical) } else { None }
+        match &self.kind {
+            NetworkKind::Physical(physical) if self.layer2.is_none() => Some(physical),
+            _ => None,
+        }
     }
 
     pub fn overlay(&self) -> Option<&OverlayView> {
@@ -184,15 +210,31 @@ impl NetworkView {
             total_addresses: network.pool_size(),
         };
         let (kind, problems) = (NetworkKind::Overlay(overlay), problems.chain(paths::of_network(state, name)));
-        NetworkView { name: name.to_owned(), mtu: network.mtu, kind, problems: problems.collect() }
+        NetworkView {
+            name: name.to_owned(),
+            mtu: network.mtu,
+            kind,
+            problems: problems.collect(),
+            layer2: None,
+            options: Some(state.overlay_options_of(network)),
+            profile_options: BTreeMap::new(),
+        }
     }
 }
 
 impl NetworkDetails {
     pub fn of(state: &State, name: &str) -> Result<NetworkDetails, Rejection> {
+        let further_addresses = FurtherAddressesView::matching(state, |_, network| network == name);
         if let Some(network) = state.physical_networks.get(name) {
             let (network, nics) = (physical::view(state, name, network), physical::nics(state, name));
-            return Ok(NetworkDetails { network, addresses: Vec::new(), nics });
+            return Ok(NetworkDetails {
+                network,
+                addresses: Vec::new(),
+                nics,
+                routed_networks: Vec::new(),
+                host_outbound_addresses: BTreeMap::new(),
+                further_addresses,
+            });
         }
         let missing = || Rejection::NotFound { noun: EntityKind::Network, name: crate::find::shortened(name) };
         let network = state.networks.get(name).ok_or_else(missing)?;
@@ -218,10 +260,16 @@ impl NetworkDetails {
                 .map(|label| format!("{label}.{}", Network::domain(name))),
             host_name: vm.permit.filter(|_| is_current).map(|permit| host_name(state, permit.host)),
         });
+        let has_outbound_range = state.overlay_options_of(network).outbound_addresses.is_some();
+        let hosts = state.hosts.iter().filter(|(_, host)| has_outbound_range && !host.is_witness());
+        let outbound = hosts.map(|(id, host)| (host.name.clone(), state.outbound_address(network, *id)));
         Ok(NetworkDetails {
             network: NetworkView::of(state, name, network),
             addresses: addresses.collect(),
             nics: Vec::new(),
+            routed_networks: state.routed_peers(name).into_iter().map(|(name, _)| name.clone()).collect(),
+            host_outbound_addresses: outbound.collect(),
+            further_addresses,
         })
     }
 }

@@ -6,17 +6,7 @@ use statemachine::network::{NetworkPath, PathResult};
 use statemachine::{HostId, reasons};
 use utoipa::ToSchema;
 
-use super::{HOSTS_SHOWN, NetworkCheck, NetworkProblem, host_name};
-
-/// `POST /v1/networks/{network}/check`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NetworkCheckDetails {
-    #[serde(flatten)]
-    pub check: NetworkCheck,
-    /// Empty while the site's feature level is below 13.
-    #[serde(default)]
-    pub paths: Vec<PathCheck>,
-}
+use super::{HOSTS_SHOWN, NetworkProblem, host_name};
 
 /// What the synthetic guest of one host saw on one path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

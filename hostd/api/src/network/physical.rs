@@ -8,7 +8,7 @@ use statemachine::reasons;
 use statemachine::{ClusterId, State, VmId};
 use utoipa::ToSchema;
 
-use super::{BlockedOverlay, NetworkKind, NetworkProblem, NetworkView, host_name};
+use super::{BlockedOverlay, Layer2View, NetworkKind, NetworkProblem, NetworkView, PathCheck, host_name};
 
 /// The problem of a host whose uplink has no carrier.
 pub const NO_LINK: &str = reasons::UPLINK_DOWN;
@@ -25,14 +25,6 @@ pub struct PhysicalView {
     pub vlan: Option<u16>,
     pub required: bool,
     pub profiles: BTreeMap<String, NicProfile>,
-}
-
-impl PhysicalView {
-    /// A host of 0.4 gives a layer 2 overlay the kind `physical`. Its uplink is a tunnel, whose name no interface can
-    /// have.
-    pub fn is_layer2_overlay(&self) -> bool {
-        self.uplink.as_ref().is_some_and(|uplink| uplink.starts_with("vxlan:"))
-    }
 }
 
 /// A NIC on a physical network: that of the running or suspended guest, or else that of the VM's definition.
@@ -80,6 +72,9 @@ pub struct BridgeAdopt {
 pub struct NetworkCheck {
     pub network: String,
     pub hosts: Vec<HostCheck>,
+    /// Empty while the site's feature level is below 13.
+    #[serde(default)]
+    pub paths: Vec<PathCheck>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -151,7 +146,15 @@ pub(super) fn view(state: &State, name: &str, network: &PhysicalNetwork) -> Netw
     let kind =
         if network.is_layer2_overlay() { NetworkKind::Layer2(physical) } else { NetworkKind::Physical(physical) };
     let problems = problems.chain(super::paths::of_network(state, name));
-    NetworkView { name: name.to_owned(), mtu: network.mtu, kind, problems: problems.collect() }
+    NetworkView {
+        name: name.to_owned(),
+        mtu: network.mtu,
+        kind,
+        problems: problems.collect(),
+        layer2: network.tunnel_encryption().map(|encrypted| Layer2View { encrypted }),
+        options: None,
+        profile_options: state.profile_options.get(name).cloned().unwrap_or_default(),
+    }
 }
 
 pub(super) fn nics(state: &State, network: &str) -> Vec<NicView> {

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use statemachine::command::NicPolicyChange;
-use statemachine::network::{DenyList, Endpoint, IpProtocol, Rule, TrafficExplanation};
+use statemachine::network::{DenyList, Endpoint, FilterRule, IpProtocol, Rule, TrafficExplanation};
 use statemachine::rejection::EntityKind;
 use statemachine::{HostId, Rejection, State, VmId};
 use utoipa::{IntoParams, ToSchema};
@@ -36,7 +36,11 @@ pub struct SecurityGroupPatch {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SecurityGroupView {
     pub name: String,
+    /// The allow rules that refer to no address set.
     pub rules: Vec<Rule>,
+    /// The deny rules, and the rules that refer to an address set.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extended_rules: Vec<FilterRule>,
     /// The number of NICs that have the group.
     pub nic_count: usize,
 }
@@ -72,12 +76,25 @@ fn members(state: &State) -> BTreeMap<&str, BTreeSet<GroupMember>> {
     members
 }
 
+fn extended_rules(state: &State, group: &str) -> Vec<FilterRule> {
+    state.extended_rules.get(group).into_iter().flatten().cloned().collect()
+}
+
 impl SecurityGroupView {
+    /// With the deny rules first.
+    pub fn all_rules(&self) -> Vec<FilterRule> {
+        let mut all = self.extended_rules.clone();
+        all.extend(self.rules.iter().cloned().map(FilterRule::from));
+        all.sort();
+        all
+    }
+
     pub fn all(state: &State) -> Vec<SecurityGroupView> {
         let members = members(state);
         let views = state.security_groups.iter().map(|(name, group)| SecurityGroupView {
             name: name.clone(),
             rules: group.rules.iter().cloned().collect(),
+            extended_rules: extended_rules(state, name),
             nic_count: members.get(name.as_str()).map_or(0, BTreeSet::len),
         });
         views.collect()
@@ -90,7 +107,12 @@ impl SecurityGroupDetails {
         let rules = state.security_groups.get(name).ok_or_else(missing)?.rules.iter().cloned().collect();
         let nics: Vec<_> = members(state).remove(name).into_iter().flatten().collect();
         Ok(SecurityGroupDetails {
-            group: SecurityGroupView { name: name.to_owned(), rules, nic_count: nics.len() },
+            group: SecurityGroupView {
+                name: name.to_owned(),
+                rules,
+                extended_rules: extended_rules(state, name),
+                nic_count: nics.len(),
+            },
             nics,
         })
     }

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hostd_api::network::FullNetworkDetails;
+use hostd_api::network::NetworkDetails;
 use ipnet::IpNet;
 use serde_json::{Value, json};
 use statemachine::network::{
@@ -91,14 +91,14 @@ fn assign_address(interface: &mut HostInterface, assignment: &Input) -> Result {
 
 impl<'a> NetworkSetup<'a> {
     fn new(state: &'a HostNetworkState) -> NetworkSetup<'a> {
-        let (config, options) = (state.details.view.config.clone(), state.details.options.clone());
+        let (config, options) = (state.details.config.clone(), state.details.options.clone());
         NetworkSetup { state, config, options, uplinks: Vec::new() }
     }
 
     /// Consumes a reference to an interface, which may be a bond of this request.
     fn interface_name(&self, input: &Input, path: &str) -> Result<String> {
         let given = input.take(path);
-        let reported = self.state.details.view.nics.iter().map(|it| &it.nic.name);
+        let reported = self.state.details.nics.iter().map(|it| &it.nic.name);
         let mut names = reported.chain(self.config.interfaces.keys());
         let found = names.find(|it| given["name"] == **it || given.id() == self.state.nic_id(it));
         found.cloned().ok_or_else(|| input.invalid(path, "must refer to a NIC or a bond of the host"))
@@ -253,7 +253,7 @@ impl<'a> NetworkSetup<'a> {
             if known.is_none_or(|it| self.uplink_on(&it.nic) == *uplink) {
                 continue;
             }
-            let details: FullNetworkDetails = call.read_item(&format!("networks/{}", network.key())).await?;
+            let details: NetworkDetails = call.read_item(&format!("networks/{}", network.key())).await?;
             if let Some(nic) = details.nics.iter().find(|it| it.host_name.as_deref() == Some(self.state.host.key())) {
                 let (vm, network) = (&nic.vm_name, network.text("name"));
                 return Err(Fault::conflict(format!(
@@ -268,7 +268,7 @@ impl<'a> NetworkSetup<'a> {
         let (host, before) = (&self.state.host, &self.state.details);
         let body = json!({
             "config": self.config, "options": self.options,
-            "expected": before.view.config, "expected_options": before.options,
+            "expected": before.config, "expected_options": before.options,
         });
         // `Call::write` would omit the empty maps, which are values here.
         call.finish_input()?;
@@ -277,7 +277,7 @@ impl<'a> NetworkSetup<'a> {
         let mut remaining = TRIAL_WAIT;
         while call.wait(&mut remaining).await {
             let state = HostNetworkState::load(call, host).await?;
-            let view = &state.details.view;
+            let view = &state.details;
             if let Some(outcome) = view.last.as_ref().filter(|it| it.order == order) {
                 let kept = |why| Err(Fault::conflict(format!("host {name} has kept its former network: {why}")));
                 return outcome.failure.as_ref().map_or(Ok(()), kept);
@@ -304,7 +304,7 @@ impl<'a> NetworkSetup<'a> {
         self.options.interfaces.retain(|name, _| self.config.interfaces.contains_key(name));
         self.options = self.options.normalized();
         self.check_no_guests_are_moved(call).await?;
-        if (&self.config, &self.options) != (&before.view.config, &before.options) {
+        if (&self.config, &self.options) != (&before.config, &before.options) {
             self.run_trial(call).await?;
         }
         let cluster_ip = host.text("address").parse::<IpAddr>().ok();
@@ -349,7 +349,7 @@ pub(super) async fn update_attachment(call: Call) -> Result {
 /// A change persists by itself, unless no other host could check it.
 pub(super) async fn commit(call: Call) -> Result {
     let state = HostNetworkState::load(&call, &call.item).await?;
-    match state.details.view.pending {
+    match state.details.pending {
         Some(_) => call.post(&(hosts::path(&call.item) + "/network/confirm"), json!({})).await,
         None => Ok(()),
     }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hostd_api::network::{HostNetworkDetails, HostNicView};
+use hostd_api::network::{HostNetworkView, HostNicView};
 use ipnet::IpNet;
 use serde_json::{Value, json};
 use statemachine::network::{BondingMode, HostInterface, InterfaceKind};
@@ -45,7 +45,7 @@ pub(super) struct Attachment {
 
 pub(super) struct HostNetworkState {
     pub(super) host: Value,
-    pub(super) details: Arc<HostNetworkDetails>,
+    pub(super) details: Arc<HostNetworkView>,
     pub(super) attachments: Vec<Attachment>,
 }
 
@@ -58,7 +58,7 @@ impl HostNetworkState {
 
     pub(super) fn new<'a>(
         host: Value,
-        details: Arc<HostNetworkDetails>,
+        details: Arc<HostNetworkView>,
         networks: impl Iterator<Item = &'a Value>,
     ) -> HostNetworkState {
         let mut state = HostNetworkState { host, details, attachments: Vec::new() };
@@ -67,7 +67,7 @@ impl HostNetworkState {
     }
 
     fn attachment(&self, network: &Value) -> Option<Attachment> {
-        let (own, config) = (&network["_host_uplinks"], &self.details.view.config);
+        let (own, config) = (&network["_host_uplinks"], &self.details.config);
         let uplink = own[self.host.key()].as_str().or(own[self.host.id()].as_str()).or(network["_uplink"].as_str())?;
         let uplink = &if uplink.is_empty() { self.management()? } else { self.nic(uplink)? }.nic.name;
         let nic = if let InterfaceKind::Bridge { port } = config.kind(uplink) { port } else { uplink };
@@ -82,12 +82,12 @@ impl HostNetworkState {
     }
 
     pub(super) fn nic(&self, name: &str) -> Option<&HostNicView> {
-        self.details.view.nics.iter().find(|it| it.nic.name == name)
+        self.details.nics.iter().find(|it| it.nic.name == name)
     }
 
     /// The interface with the host's cluster address.
     pub(super) fn management(&self) -> Option<&HostNicView> {
-        self.details.view.nics.iter().find(|it| it.roles.iter().any(|role| role == "management"))
+        self.details.nics.iter().find(|it| it.roles.iter().any(|role| role == "management"))
     }
 
     pub(super) fn nic_id(&self, name: &str) -> String {
@@ -99,7 +99,7 @@ impl HostNetworkState {
     }
 
     fn definition(&self, name: &str) -> Option<&HostInterface> {
-        self.details.view.config.interfaces.get(name)
+        self.details.config.interfaces.get(name)
     }
 
     /// The configured addresses come first, because the host reports a change later than it applies it.
@@ -127,7 +127,7 @@ impl HostNetworkState {
     }
 
     fn bonding(&self, name: &str) -> Option<Value> {
-        let InterfaceKind::Bond { mode, members } = self.details.view.config.kind(name) else { return None };
+        let InterfaceKind::Bond { mode, members } = self.details.config.kind(name) else { return None };
         let mut options = self.details.options.of(name).bond;
         let mode = *options.mode.insert(options.mode(*mode));
         // Ansible compares these texts.
@@ -155,7 +155,7 @@ async fn nics(call: Call) -> Result<Vec<Value>> {
         let (link, network) =
             (kernel.links.get(&nic.name), state.attachments.iter().find(|it| it.interface == nic.name));
         let [(protocol, ip), (ipv6_protocol, ipv6)] = [true, false].map(|it| state.assignment(&nic.name, it));
-        let (parent, vlan) = match state.details.view.config.kind(&nic.name) {
+        let (parent, vlan) = match state.details.config.kind(&nic.name) {
             InterfaceKind::Vlan { parent, id } => (Some(parent), Some(json!({"id": id}))),
             _ => (None, None),
         };
@@ -169,7 +169,7 @@ async fn nics(call: Call) -> Result<Vec<Value>> {
             "network": network.map(|it| reference("networks", it.network.id())),
         })
     };
-    Ok(state.details.view.nics.iter().map(render).collect())
+    Ok(state.details.nics.iter().map(render).collect())
 }
 
 /// The state of the host that `call.parent` is, or that it is a NIC of.

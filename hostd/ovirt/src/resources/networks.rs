@@ -2,7 +2,7 @@
 //!
 //! A network without the usage `vm` is only a record, so that no API can connect a guest to it.
 
-use hostd_api::network::{FullNetworkView, NetworkKind};
+use hostd_api::network::{NetworkKind, NetworkView};
 use serde_json::{Value, json};
 use statemachine::network::{NicFilter, PhysicalNetwork};
 use statemachine::state::Nic;
@@ -62,7 +62,7 @@ pub(super) fn is_for_vms(network: &Value) -> bool {
     !network["_profiles"].is_null()
 }
 
-fn render(view: &FullNetworkView) -> Value {
+fn render(view: &NetworkView) -> Value {
     let physical = match &view.kind {
         NetworkKind::Physical(physical) | NetworkKind::Layer2(physical) => Some(physical),
         NetworkKind::Overlay(_) => None,
@@ -71,7 +71,7 @@ fn render(view: &FullNetworkView) -> Value {
     let profiles = physical.map_or(json!({Nic::DEFAULT_PROFILE: {"filter": NicFilter::Mac}}), |it| json!(it.profiles));
     let is_isolated = |name: &String| view.profile_options.get(name).is_some_and(|it| it.isolated);
     // An empty uplink is the interface with each host's cluster address.
-    let lan = physical.filter(|it| !it.is_layer2_overlay());
+    let lan = view.physical();
     named("networks", &view.name).merged(json!({
         "_key": view.name, "mtu": view.mtu, "_profiles": profiles, "usages": {"usage": ["vm"]},
         "vlan": physical.and_then(|it| it.vlan).map(|id| json!({"id": id})),

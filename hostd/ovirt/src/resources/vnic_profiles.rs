@@ -2,7 +2,7 @@
 //! NICs.
 
 use hostd_api::host_device::DeviceMappingView;
-use hostd_api::network::FullNetworkDetails;
+use hostd_api::network::NetworkDetails;
 use serde_json::{Value, json};
 use statemachine::network::NicFilter;
 use statemachine::state::{DeviceSelector, Nic};
@@ -73,7 +73,7 @@ pub(super) async fn apply_policy(call: &Call, profile: &Value, nic: &mut Nic) ->
 }
 
 async fn change_nics(call: &Call, profile: &Value, change: Value) -> Result {
-    let network: FullNetworkDetails = call.read_item(&format!("networks/{}", profile.text("_network"))).await?;
+    let network: NetworkDetails = call.read_item(&format!("networks/{}", profile.text("_network"))).await?;
     let physical = network.nics.iter().filter(|it| it.profile == profile.text("_profile")).map(|it| (it.vm, &it.nic));
     let nics: Vec<_> = physical.chain(network.addresses.iter().map(|it| (it.vm, &it.nic))).collect();
     for (vm, nic) in nics {

@@ -1,7 +1,7 @@
 //! Backup tasks, backup schedules and the backup status.
 
 use hostd_api::backup::{
-    BackupCreate, BackupGroupCreate, BackupScheduleBody, BackupScheduleDetails, BackupStatus, BackupSummary,
+    BackupCreate, BackupGroupCreate, BackupScheduleBody, BackupScheduleView, BackupStatus, BackupSummary,
     BackupTaskView, BackupView, DiskBackupSetting, ObjectBackupStatus, RetentionQuery, VmBackupStatus,
 };
 use hostd_api::read::ReadQuery;
@@ -73,7 +73,7 @@ routes! {
 
     /// The backup schedules.
     GET "/v1/backup-schedules" [ProjectRead]
-    list_schedules(reader, query: Query<ReadQuery>) -> List<BackupScheduleDetails>
+    list_schedules(reader, query: Query<ReadQuery>) -> List<BackupScheduleView>
         => schedules::list(&reader, &query).await?;
 
     /// Creates or replaces a backup schedule.

@@ -1,6 +1,6 @@
 //! `/v1/hosts/{host}/network`, and the roles of subnets.
 
-use hostd_api::network::{HostNetworkBody, HostNetworkDetails, NetworkRoleBody, NetworkRoleView};
+use hostd_api::network::{HostNetworkBody, HostNetworkView, NetworkRoleBody, NetworkRoleView};
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
 use statemachine::network::LldpNeighbor;
@@ -13,8 +13,8 @@ routes! {
 
     /// A host's interfaces, the configuration that Quorate manages, and its pending and last change.
     GET "/v1/hosts/{host}/network" [Read]
-    show(reader, host: Path, query: Query<ReadQuery>) -> Item<HostNetworkDetails>
-        => host_networks::show_details(&reader, &host, &query).await?;
+    show(reader, host: Path, query: Query<ReadQuery>) -> Item<HostNetworkView>
+        => host_networks::show(&reader, &host, &query).await?;
 
     /// Lists the switch ports that the host's NICs currently receive LLDP from. The sender chooses all values.
     GET "/v1/hosts/{host}/network/neighbors" [Read]

@@ -1,8 +1,8 @@
 //! `/v1/networks`, `/v1/mac-pools`, and the links, addresses and networks of NICs.
 
 use hostd_api::network::{
-    BridgeAdopt, FullNetworkDetails, FullNetworkView, FurtherAddressesView, MacPoolBody, MacPoolView,
-    NetworkCheckDetails, NetworkCreate, NetworkPatch, NicAddressesBody, NicLink, NicNetworkBody, ProfileBody,
+    BridgeAdopt, FurtherAddressesView, MacPoolBody, MacPoolView, NetworkCheck, NetworkCreate, NetworkDetails,
+    NetworkPatch, NetworkView, NicAddressesBody, NicLink, NicNetworkBody, ProfileBody,
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::vm::EmptyBody;
@@ -17,14 +17,14 @@ routes! {
 
     /// Lists the networks, with their problems on hosts.
     GET "/v1/networks" [FilteredRead, VmCreate, VmEdit]
-    list(reader, query: Query<ReadQuery>, paging: Paging<FullNetworkView>)
-        -> DocumentedAs(List<FullNetworkView>)
-        => paging.respond(networks::list_full(&reader, &query).await?).await?;
+    list(reader, query: Query<ReadQuery>, paging: Paging<NetworkView>)
+        -> DocumentedAs(List<NetworkView>)
+        => paging.respond(networks::list(&reader, &query).await?).await?;
 
     /// A network, with its assigned addresses or its NICs.
     GET "/v1/networks/{network}" [FilteredRead]
-    show(reader, network: Path("Name"), query: Query<ReadQuery>) -> Item<FullNetworkDetails>
-        => networks::show_full(&reader, &network, &query).await?;
+    show(reader, network: Path("Name"), query: Query<ReadQuery>) -> Item<NetworkDetails>
+        => networks::show(&reader, &network, &query).await?;
 
     /// Creates an overlay, a layer 2 overlay or a physical network.
     POST "/v1/networks" [Administer]
@@ -59,7 +59,7 @@ routes! {
     /// Sends probes between all hosts on a network, and names the hosts that have a problem. It takes up to 20 \
     /// seconds.
     POST "/v1/networks/{network}/check" [Administer]
-    check(writer, network: Path("Name"), _: Body<EmptyBody>) -> NetworkCheckDetails
+    check(writer, network: Path("Name"), _: Body<EmptyBody>) -> NetworkCheck
         => network_check::check(&writer, &network).await?;
 
     /// The DHCP options of an overlay network.

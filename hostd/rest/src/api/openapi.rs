@@ -52,9 +52,6 @@ pub async fn show() -> Json<&'static Value> {
 pub fn document() -> Value {
     let mut document = serde_json::to_value(Description::openapi()).expect("a description is JSON");
     document["paths"] = route_docs::paths(all_routes(), &mut document["components"]["schemas"]);
-    EXTENDED_SCHEMAS
-        .into_iter()
-        .for_each(|(extended, released)| merge_into_released(&mut document, extended, released));
     let paths = document["paths"].as_object().into_iter().flat_map(|paths| paths.values());
     // An import preview contains a request, whose schemas stay closed. Listing it as known ends the search there.
     let (mut in_responses, mut written) = (BTreeSet::from(["VmCreate".to_owned()]), BTreeSet::new());
@@ -103,29 +100,6 @@ pub fn document() -> Value {
     schemas["EventView"]["properties"]["description"] = json!({"$ref": "#/components/schemas/EventDescription"});
     describe_headers(&mut document);
     document
-}
-
-/// A released Rust struct can get no field, so a response flattens it into a new one. Generated clients need the
-/// released name.
-const EXTENDED_SCHEMAS: [(&str, &str); 3] = [
-    ("BackupScheduleDetails", "BackupScheduleView"),
-    ("HostNetworkDetails", "HostNetworkView"),
-    ("NetworkCheckDetails", "NetworkCheck"),
-];
-
-fn merge_into_released(document: &mut Value, extended: &str, released: &str) {
-    let schemas = document["components"]["schemas"].as_object_mut().expect("there are schemas");
-    let extension = schemas.remove(extended).expect("a response has this schema");
-    let (added, merged) = (&extension["allOf"][1], &mut schemas[released]);
-    for (name, property) in added["properties"].as_object().expect("it adds fields") {
-        merged["properties"][name] = property.clone();
-    }
-    let required = merged["required"].as_array_mut().expect("it has required fields");
-    required.extend(added["required"].as_array().into_iter().flatten().cloned());
-    // The schemas of `Item` and `List` contain a copy of their element's schema, and have its name in theirs.
-    let merged = merged.to_string();
-    let text = document.to_string().replace(&extension.to_string(), &merged).replace(extended, released);
-    *document = serde_json::from_str(&text).expect("only whole values and names were replaced");
 }
 
 fn is_write(operation: &Value) -> bool {

@@ -2,7 +2,7 @@
 
 use hostd_api::backup::{BackupTaskView, BackupView, LedgerEntryView, StandbyView, VmBackupStatus};
 use hostd_api::host::HostView;
-use hostd_api::network::{FloatingIpView, FullGroupView, FullNetworkView, PortForwardView};
+use hostd_api::network::{FloatingIpView, NetworkView, PortForwardView, SecurityGroupView};
 use hostd_api::project::ProjectObjectView;
 use hostd_api::role::RoleAssignment;
 use hostd_api::storage::{DiskView, JobView, TemplateView};
@@ -49,11 +49,11 @@ pageable! {
         added_bytes = |it| json!(it.backup.added_bytes),
         damaged = |it| json!(it.backup.damaged),
         note, protected, missing;
-    FullNetworkView: name, mtu;
+    NetworkView: name, mtu;
     PortForwardView: port, protocol, vm, vm_name, network, target_port;
     ProjectObjectView: name, kind, id;
     RoleAssignment: user, group, role, scope, object;
-    FullGroupView: name, nic_count;
+    SecurityGroupView: name, nic_count;
     StandbyView: name, id, state, repository, rpo_minutes, error,
         recovery_point = |it| json!(it.recovery_point.map(|at| at.as_millisecond()));
     TaskView: started = |it| json!(it.started.map(|at| at.as_millisecond())),

@@ -3,7 +3,7 @@
 use axum::http::header;
 use hostd_api::network::{
     AddressSetCreate, AddressSetPatch, AddressSetView, CaptureBody, DroppedPackets, ExplainQuery, FilterRulesPatch,
-    FullGroupDetails, FullGroupView, NicPatch, SecurityGroupCreate, SecurityGroupPatch,
+    NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch, SecurityGroupView,
 };
 use hostd_api::project::RequiredGroup;
 use hostd_api::read::ReadQuery;
@@ -18,13 +18,13 @@ routes! {
 
     /// Lists the security groups with their rules.
     GET "/v1/security-groups" [FilteredRead, VmCreate, VmEdit]
-    list(reader, query: Query<ReadQuery>, paging: Paging<FullGroupView>) -> DocumentedAs(List<FullGroupView>)
-        => paging.respond(security_groups::list_full(&reader, &query).await?).await?;
+    list(reader, query: Query<ReadQuery>, paging: Paging<SecurityGroupView>) -> DocumentedAs(List<SecurityGroupView>)
+        => paging.respond(security_groups::list(&reader, &query).await?).await?;
 
     /// A security group, with its NICs.
     GET "/v1/security-groups/{group}" [ProjectRead]
-    show(reader, group: Path("Name"), query: Query<ReadQuery>) -> Item<FullGroupDetails>
-        => security_groups::show_full(&reader, &group, &query).await?;
+    show(reader, group: Path("Name"), query: Query<ReadQuery>) -> Item<SecurityGroupDetails>
+        => security_groups::show(&reader, &group, &query).await?;
 
     /// The security group that every NIC on a network has.
     GET "/v1/networks/{network}/required-group" [FilteredRead]

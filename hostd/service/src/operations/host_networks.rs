@@ -1,9 +1,7 @@
 //! The networks of the hosts themselves, and the roles of subnets.
 
 use hostd_agent::host_network::{check_with_options_on_host, neighbors_of};
-use hostd_api::network::{
-    HostNetworkBody, HostNetworkDetails, HostNetworkView, NetworkRoleBody, NetworkRoleView, host_name,
-};
+use hostd_api::network::{HostNetworkBody, HostNetworkView, NetworkRoleBody, NetworkRoleView, host_name};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
@@ -16,10 +14,6 @@ use super::{Reader, Writer};
 
 pub async fn show(reader: &Reader, host: &str, query: &ReadQuery) -> Result<Item<HostNetworkView>, Problem> {
     reader.item(query, |state| Ok(HostNetworkView::of(state, find::host(state, host)?))).await
-}
-
-pub async fn show_details(reader: &Reader, host: &str, query: &ReadQuery) -> Result<Item<HostNetworkDetails>, Problem> {
-    reader.item(query, |state| Ok(HostNetworkDetails::of(state, find::host(state, host)?))).await
 }
 
 /// Queries the host, because its neighbors are not in the log.

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hostd_agent::network::{check_paths, probe_hosts};
 use hostd_api::Problem;
-use hostd_api::network::{HostCheck, NetworkCheck, NetworkCheckDetails, NetworkDetails, PathCheck, host_name};
+use hostd_api::network::{HostCheck, NetworkCheck, NetworkDetails, PathCheck, host_name};
 use statemachine::network::{NetworkPath, PathResult, PathStatus, PhysicalNetwork};
 use statemachine::state::Liveness;
 use statemachine::{Fold, HostId, Rejection, State, reasons};
 
 use super::Writer;
 
-pub async fn check(writer: &Writer, name: &str) -> Result<NetworkCheckDetails, Problem> {
+pub async fn check(writer: &Writer, name: &str) -> Result<NetworkCheck, Problem> {
     writer.require_site_admin()?;
     let fold = writer.current_fold().await?;
     let state = &fold.state;
@@ -45,7 +45,7 @@ pub async fn check(writer: &Writer, name: &str) -> Result<NetworkCheckDetails, P
     results.extend(down.into_iter().map(|(id, _)| (*id, (0, Some(reasons::CHECK_SKIPPED_HOST_DOWN.to_owned())))));
     let hosts =
         results.into_iter().map(|(id, (peers, problem))| HostCheck { host_name: host_name(state, id), peers, problem });
-    Ok(NetworkCheckDetails { check: NetworkCheck { network: name.to_owned(), hosts: hosts.collect() }, paths })
+    Ok(NetworkCheck { network: name.to_owned(), hosts: hosts.collect(), paths })
 }
 
 /// By host name.

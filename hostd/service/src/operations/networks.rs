@@ -3,9 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use hostd_api::Problem;
-use hostd_api::network::{
-    FullNetworkDetails, FullNetworkView, NetworkCreate, NetworkDetails, NetworkPatch, NetworkView,
-};
+use hostd_api::network::{NetworkCreate, NetworkDetails, NetworkPatch, NetworkView};
 use hostd_api::problem::Code;
 use hostd_api::project::RequiredGroup;
 use hostd_api::read::{Item, List, ReadQuery};
@@ -23,11 +21,6 @@ use super::{FilteredReader, Reader, Writer, layer2_overlays, physical_networks};
 use crate::auth::Right;
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
-    let List { applied_seq, items } = list_full(reader, query).await?;
-    Ok(List { applied_seq, items: items.into_iter().map(NetworkView::from).collect() })
-}
-
-pub async fn list_full(reader: &FilteredReader, query: &ReadQuery) -> Result<List<FullNetworkView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let (state, filter) = (&fold.state, OwnerFilter::of(reader.caller, &fold.state));
     let mut items = NetworkView::all(state);
@@ -39,7 +32,6 @@ pub async fn list_full(reader: &FilteredReader, query: &ReadQuery) -> Result<Lis
             items.iter_mut().for_each(|network| network.problems.clear());
         }
     }
-    let items = items.into_iter().map(|network| FullNetworkView::of(state, network)).collect();
     Ok(List { applied_seq: fold.head.seq, items })
 }
 
@@ -57,16 +49,13 @@ fn require_visible(state: &State, filter: &OwnerFilter<'_>, name: &str) -> Resul
     is_visible.then_some(()).ok_or_else(|| hostd_api::storage::find::missing(EntityKind::Network, name))
 }
 
-pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<NetworkDetails>, Problem> {
-    let Item { applied_seq, item } = visible_details(reader, name, query).await?;
-    Ok(Item { applied_seq, item: item.into() })
-}
-
-async fn visible_details(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<FullNetworkDetails>, Problem> {
+/// A tenant sees only their own addresses and NICs.
+pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<NetworkDetails>, Problem> {
+    let reader = network_reader(reader, name)?;
     let view = |state: &State| -> Result<_, Problem> {
         let filter = OwnerFilter::of(reader.caller, state);
         require_visible(state, &filter, name)?;
-        let mut details = FullNetworkDetails::of(state, name)?;
+        let mut details = NetworkDetails::of(state, name)?;
         details.addresses.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
         details.nics.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
         details.further_addresses.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
@@ -87,24 +76,6 @@ fn network_reader(reader: &FilteredReader, name: &str) -> Result<Reader, Problem
         project_access::require_or_membership(caller, state, Right::Look)?;
     }
     Ok(Reader { host: reader.host.clone(), caller })
-}
-
-/// Like [`show`], also for a tenant, who sees only their own addresses and NICs.
-pub async fn show_filtered(
-    reader: &FilteredReader,
-    name: &str,
-    query: &ReadQuery,
-) -> Result<Item<NetworkDetails>, Problem> {
-    let reader = network_reader(reader, name)?;
-    show(&reader, name, query).await
-}
-
-pub async fn show_full(
-    reader: &FilteredReader,
-    name: &str,
-    query: &ReadQuery,
-) -> Result<Item<FullNetworkDetails>, Problem> {
-    visible_details(&network_reader(reader, name)?, name, query).await
 }
 
 pub async fn required_group(

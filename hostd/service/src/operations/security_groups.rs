@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hostd_api::Problem;
 use hostd_api::network::{
-    ExplainQuery, FilterRulesPatch, FullGroupDetails, FullGroupView, NicPatch, SecurityGroupCreate,
-    SecurityGroupDetails, SecurityGroupPatch, SecurityGroupView,
+    ExplainQuery, FilterRulesPatch, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch,
+    SecurityGroupView,
 };
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::find;
@@ -25,13 +25,7 @@ use crate::auth::Caller;
 
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// [`list_full`] without the extended rules.
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<SecurityGroupView>, Problem> {
-    let List { applied_seq, items } = list_full(reader, query).await?;
-    Ok(List { applied_seq, items: items.into_iter().map(SecurityGroupView::from).collect() })
-}
-
-pub async fn list_full(reader: &FilteredReader, query: &ReadQuery) -> Result<List<FullGroupView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let (state, mut items) = (&fold.state, SecurityGroupView::all(&fold.state));
     items.retain(|group| is_selected_or_shared(state, &OwnedObject::security_group(&group.name)));
@@ -40,7 +34,7 @@ pub async fn list_full(reader: &FilteredReader, query: &ReadQuery) -> Result<Lis
         items.retain(|group| readable.contains(&group.name));
         networks::deny_empty_list(state, &roles, &items)?;
     }
-    Ok(List { applied_seq: fold.head.seq, items: items.into_iter().map(|it| FullGroupView::of(state, it)).collect() })
+    Ok(List { applied_seq: fold.head.seq, items })
 }
 
 pub(super) fn readable_groups(state: &State, roles: &Roles) -> BTreeSet<String> {
@@ -51,13 +45,7 @@ pub(super) fn readable_groups(state: &State, roles: &Roles) -> BTreeSet<String> 
     roles.visible_groups(state).into_iter().filter(|name| reads_rules || is_own(name)).collect()
 }
 
-/// [`show_full`] without the extended rules.
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<SecurityGroupDetails>, Problem> {
-    let Item { applied_seq, item } = show_full(reader, name, query).await?;
-    Ok(Item { applied_seq, item: SecurityGroupDetails { group: item.group.into(), nics: item.nics } })
-}
-
-pub async fn show_full(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<FullGroupDetails>, Problem> {
     let view = |state: &State| -> Result<_, Problem> {
         let filter = OwnerFilter::of(reader.caller, state);
         if filter.roles.as_ref().is_some_and(|roles| !roles.visible_groups(state).contains(name)) {
@@ -65,7 +53,7 @@ pub async fn show_full(reader: &Reader, name: &str, query: &ReadQuery) -> Result
         }
         let mut details = SecurityGroupDetails::of(state, name)?;
         details.nics.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
-        Ok(FullGroupDetails::of(state, details))
+        Ok(details)
     };
     reader.item(query, view).await
 }

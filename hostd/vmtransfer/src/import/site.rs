@@ -15,7 +15,6 @@ pub const IDENTITY_LEVEL: u32 = 12;
 pub fn physical_networks(networks: &[NetworkView]) -> Vec<vmdef::SiteNetwork> {
     let physical = networks.iter().filter_map(|network| Some((network.name.clone(), network.physical()?)));
     physical
-        .filter(|(_, it)| !it.is_layer2_overlay())
         .map(|(name, it)| vmdef::SiteNetwork {
             name,
             uplink: it.uplink.clone(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hostd_api::Problem;
-use hostd_api::backup::{BackupScheduleBody, BackupScheduleDetails, BackupStatus, BackupSummary, VmBackupStatus};
+use hostd_api::backup::{BackupScheduleBody, BackupScheduleView, BackupStatus, BackupSummary, VmBackupStatus};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
@@ -16,10 +16,10 @@ use statemachine::{State, VmId, names};
 use crate::operations::project_access::OwnerFilter;
 use crate::operations::{Reader, Writer};
 
-pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupScheduleDetails>, Problem> {
-    let owned = |it: &BackupScheduleDetails| OwnedObject::BackupSchedule(it.schedule.name.clone());
+pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupScheduleView>, Problem> {
+    let owned = |it: &BackupScheduleView| OwnedObject::BackupSchedule(it.name.clone());
     reader
-        .list(query, |state| OwnerFilter::of(reader.caller, state).retain(BackupScheduleDetails::all(state), owned))
+        .list(query, |state| OwnerFilter::of(reader.caller, state).retain(BackupScheduleView::all(state), owned))
         .await
 }
 

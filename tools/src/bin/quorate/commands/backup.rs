@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use hostd_api::backup::{
-    BackupCreate, BackupGroupCreate, BackupKind, BackupPatch, BackupRestore, BackupScheduleBody, BackupScheduleDetails,
-    BackupScheduleView, BackupStatus, BackupTaskView, RestoreMode, RestoreResponse,
+    BackupCreate, BackupGroupCreate, BackupKind, BackupPatch, BackupRestore, BackupScheduleBody, BackupScheduleView,
+    BackupStatus, BackupTaskView, RestoreMode, RestoreResponse,
 };
 use hostd_api::display::{moment, printable};
 use hostd_api::read::{Item, List, ReadQuery};
@@ -76,13 +76,13 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             confirm(context, &client.delete(&path).await?, &format!("backup {backup} deleted"))
         }
         BackupCommand::Schedule(BackupScheduleCommand::Show { name }) => {
-            super::listed::show::<BackupScheduleDetails>(context, &name).await
+            super::listed::show::<BackupScheduleView>(context, &name).await
         }
         BackupCommand::Schedule(BackupScheduleCommand::List) => {
-            output::show(format, &client.get::<List<BackupScheduleDetails>>(&["v1", "backup-schedules"], &()).await?)
+            output::show(format, &client.get::<List<BackupScheduleView>>(&["v1", "backup-schedules"], &()).await?)
         }
         BackupCommand::Schedule(BackupScheduleCommand::Create(args)) => {
-            super::listed::check_unused::<BackupScheduleDetails>(context, &args.name).await?;
+            super::listed::check_unused::<BackupScheduleView>(context, &args.name).await?;
             set_schedule(context, *args).await
         }
         BackupCommand::Schedule(BackupScheduleCommand::Set(args)) => set_schedule(context, *args).await,

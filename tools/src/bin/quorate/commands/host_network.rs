@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hostd_api::cluster::ClusterView;
-use hostd_api::network::{HostNetworkBody, HostNetworkDetails, NetworkRoleBody, NetworkRoleView};
+use hostd_api::network::{HostNetworkBody, HostNetworkView, NetworkRoleBody, NetworkRoleView};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
@@ -35,13 +35,12 @@ pub async fn run(context: &Context, command: HostNetworkCommand) -> Result<(), F
         }
         HostNetworkCommand::Set { host, interface, remove, trial } => {
             let current = show(context, &host, None).await?.item;
-            let view = &current.view;
-            if interface.is_empty() && remove.is_empty() && view.config.interfaces.is_empty() {
+            if interface.is_empty() && remove.is_empty() && current.config.interfaces.is_empty() {
                 return Err(Failure::Usage("no change specified; see `quorate host network set --help`".to_owned()));
             }
             let options = merge_options(&current.options, &interface, &remove);
-            let config = merge(&view.config, interface, &remove).map_err(Failure::Usage)?;
-            let mut lost = dropped(&view.config, &config, &remove);
+            let config = merge(&current.config, interface, &remove).map_err(Failure::Usage)?;
+            let mut lost = dropped(&current.config, &config, &remove);
             lost.extend(dropped_options(&current.options, &config, &options));
             if !lost.is_empty() && !trial.discard {
                 return Err(Failure::Local(format!(
@@ -123,7 +122,7 @@ async fn neighbors(context: &Context, host: &str) -> Option<Vec<LldpNeighbor>> {
         .map(|it| it.items)
 }
 
-async fn show(context: &Context, host: &str, min_seq: Option<Seq>) -> Result<Item<HostNetworkDetails>, ClientError> {
+async fn show(context: &Context, host: &str, min_seq: Option<Seq>) -> Result<Item<HostNetworkView>, ClientError> {
     context.client.get(&["v1", "hosts", host, "network"], &ReadQuery { min_seq, ..ReadQuery::default() }).await
 }
 
@@ -132,13 +131,13 @@ async fn change(
     host: &str,
     config: HostNetworkConfig,
     options: HostNetworkOptions,
-    current: HostNetworkDetails,
+    current: HostNetworkView,
     &TrialArgs { timeout, discard, skip_checks }: &TrialArgs,
 ) -> Result<(), Failure> {
     let timeout_s = Some(timeout.as_secs().try_into().unwrap_or(u16::MAX));
     let body = HostNetworkBody {
         config,
-        expected: Some(current.view.config),
+        expected: Some(current.config),
         options: Some(options.clone()),
         expected_options: Some(current.options),
         timeout_s,
@@ -230,7 +229,7 @@ fn dropped_options(before: &HostNetworkOptions, config: &HostNetworkConfig, afte
 /// Confirms or cancels the pending change, and returns its order.
 async fn end(context: &Context, host: &str, verb: &str) -> Result<(WriteResponse, Seq), Failure> {
     let response: WriteResponse = context.client.post(&["v1", "hosts", host, "network", verb], &EmptyBody {}).await?;
-    let view = show(context, host, Some(response.seq)).await?.item.view;
+    let view = show(context, host, Some(response.seq)).await?.item;
     let order = view.pending.map(|pending| pending.order).or(view.last.map(|last| last.order));
     Ok((response.clone(), order.unwrap_or(response.seq)))
 }
@@ -252,7 +251,7 @@ async fn finish(
 async fn outcome(context: &Context, host: &str, order: Seq, timeout: Duration) -> Result<Option<String>, Failure> {
     let has_prompted = &Cell::new(false);
     let poll = || async move {
-        let view = show(context, host, Some(order)).await?.item.view;
+        let view = show(context, host, Some(order)).await?.item;
         Ok(match (view.pending, view.last) {
             (_, Some(ChangeOutcome { order: ended, failure })) if ended == order => PollResult::Done(failure),
             (Some(PendingChange { order: pending, step, .. }), _) if pending == order => {

@@ -1,7 +1,7 @@
 //! `show`, and the name check of `create`, for objects that the API serves only as a list.
 
 use hostd_api::affinity::AffinityGroupView;
-use hostd_api::backup::{BackupScheduleDetails, RepositorySettingsView, RepositoryView};
+use hostd_api::backup::{BackupScheduleView, RepositorySettingsView, RepositoryView};
 use hostd_api::cluster::ClusterView;
 use hostd_api::data_center::DataCenterView;
 use hostd_api::host_device::DeviceMappingView;
@@ -58,7 +58,7 @@ macro_rules! listed {
 
 listed! {
     AffinityGroupView: "affinity group", "affinity", "affinity-groups", |it| [it.name, it.id];
-    BackupScheduleDetails: "backup schedule", "backup schedule", "backup-schedules", |it| [it.schedule.name];
+    BackupScheduleView: "backup schedule", "backup schedule", "backup-schedules", |it| [it.name];
     ClusterView: "cluster", "cluster", "clusters", |it| [it.name, it.id];
     CustomRoleView: "custom role", "role custom", "custom-roles", |it| [it.name];
     DataCenterView: "data center", "data-center", "data-centers", |it| [it.name, it.id];

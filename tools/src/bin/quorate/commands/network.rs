@@ -3,9 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use hostd_api::network::{
-    FullNetworkDetails, FullNetworkView, NetworkCreate, NetworkDetails, NetworkPatch, NetworkView,
-};
+use hostd_api::network::{NetworkCreate, NetworkDetails, NetworkPatch, NetworkView};
 use hostd_api::project::RequiredGroup;
 use hostd_api::read::{Item, List};
 use hostd_api::site::Membership;
@@ -31,10 +29,10 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
     let (client, format) = (&context.client, context.format);
     let (name, response, outcome, needs_check): (_, WriteResponse, _, _) = match command {
         NetworkCommand::List => {
-            return super::owners::list(context, &client.get::<List<FullNetworkView>>(&PATH, &()).await?).await;
+            return super::owners::list(context, &client.get::<List<NetworkView>>(&PATH, &()).await?).await;
         }
         NetworkCommand::Show { name } => {
-            let network: Item<FullNetworkDetails> = client.get(&["v1", "networks", &name], &()).await?;
+            let network: Item<NetworkDetails> = client.get(&["v1", "networks", &name], &()).await?;
             let vf_mappings = super::lookup::vf_mappings(context, &network.item.network.name).await;
             let shown = output::NetworkWithVfs { network, vf_mappings };
             super::owners::show(context, &shown, &shown.network.item.network).await?;
@@ -77,7 +75,7 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
             }
             // If the network cannot be read, the write reports why.
             let known = show(context, &name).await.ok().map(|shown| shown.item.network);
-            let is_physical = known.as_ref().and_then(NetworkView::physical).is_some_and(|it| !it.is_layer2_overlay());
+            let is_physical = known.as_ref().and_then(NetworkView::physical).is_some();
             let before = known
                 .as_ref()
                 .and_then(NetworkView::overlay)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hostd_api::network::{FloatingIpView, FullGroupView, FullNetworkView};
+use hostd_api::network::{FloatingIpView, NetworkView, SecurityGroupView};
 use hostd_api::project::ProjectObjectKind;
 use hostd_api::read::List;
 use hostd_api::storage::{DiskView, PoolView, TemplateView};
@@ -45,8 +45,8 @@ ownable! {
     DiskView: Disk by id, named by name;
     TemplateView: Template by name, named by name;
     PoolView: Pool by name, named by name;
-    FullNetworkView: Network by name, named by name;
-    FullGroupView: SecurityGroup by name, named by name;
+    NetworkView: Network by name, named by name;
+    SecurityGroupView: SecurityGroup by name, named by name;
     FloatingIpView: FloatingIp by ip, named by ip;
 }
 

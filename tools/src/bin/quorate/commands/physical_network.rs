@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hostd_api::host_device::VfProfileBody;
-use hostd_api::network::{BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheckDetails, ProfileBody};
+use hostd_api::network::{BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheck, ProfileBody};
 use hostd_api::read::List;
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
@@ -18,14 +18,14 @@ use crate::output;
 pub async fn check(context: &Context, name: &str, lists_paths: bool) -> Result<(), Failure> {
     let shown = output::NetworkCheckTable { details: run_check(context, name).await?, lists_paths };
     output::show(context.format, &shown)?;
-    let NetworkCheckDetails { check, paths } = shown.details;
+    let NetworkCheck { hosts, paths, .. } = shown.details;
     let untested =
         paths.iter().filter(|it| it.result.status == PathStatus::Untested && it.result.path != NetworkPath::Guests);
     let untested: BTreeSet<&str> = untested.map(|it| it.result.path.as_str()).collect();
     for path in untested.into_iter().filter(|_| !lists_paths) {
         output::advise(context.format, &format!("not every host could test the path `{path}`; --paths shows why"));
     }
-    match (check.hosts.iter().filter(|host| host.problem.is_some()).count(), check.hosts.len()) {
+    match (hosts.iter().filter(|host| host.problem.is_some()).count(), hosts.len()) {
         (0, 1) => {
             output::advise(context.format, "the site has one host, so the switch was not checked");
             Ok(())
@@ -39,7 +39,7 @@ pub async fn check(context: &Context, name: &str, lists_paths: bool) -> Result<(
 
 /// The change is committed, so a failed check does not fail the command.
 pub async fn warn_of_problems(context: &Context, name: &str) {
-    match run_check(context, name).await.map(|details| details.check) {
+    match run_check(context, name).await {
         Ok(check) if check.hosts.iter().all(|host| host.problem.is_none()) => {
             output::advise(context.format, &format!("network {name} is ready on all hosts"));
         }
@@ -54,7 +54,7 @@ pub async fn warn_of_problems(context: &Context, name: &str) {
     }
 }
 
-async fn run_check(context: &Context, name: &str) -> Result<NetworkCheckDetails, ClientError> {
+async fn run_check(context: &Context, name: &str) -> Result<NetworkCheck, ClientError> {
     output::advise(context.format, &format!("checking network {name} on all hosts"));
     context.client.post(&["v1", "networks", name, "check"], &EmptyBody {}).await
 }

@@ -2,8 +2,8 @@
 
 use hostd_api::host::HostView;
 use hostd_api::network::{
-    DroppedPackets, ExplainQuery, FilterRulesPatch, FullGroupDetails, FullGroupView, NicPatch, SecurityGroupCreate,
-    SecurityGroupPatch,
+    DroppedPackets, ExplainQuery, FilterRulesPatch, NicPatch, SecurityGroupCreate, SecurityGroupDetails,
+    SecurityGroupPatch, SecurityGroupView,
 };
 use hostd_api::read::{Item, List};
 use hostd_api::write::WriteResponse;
@@ -26,10 +26,10 @@ pub async fn run(context: &Context, command: SecurityGroupCommand) -> Result<(),
     );
     let (response, outcome): (WriteResponse, _) = match command {
         SecurityGroupCommand::List => {
-            return super::owners::list(context, &client.get::<List<FullGroupView>>(&PATH, &()).await?).await;
+            return super::owners::list(context, &client.get::<List<SecurityGroupView>>(&PATH, &()).await?).await;
         }
         SecurityGroupCommand::Show { name } => {
-            let shown: Item<FullGroupDetails> = client.get(&path_of(&name), &()).await?;
+            let shown: Item<SecurityGroupDetails> = client.get(&path_of(&name), &()).await?;
             return super::owners::show(context, &shown, &shown.item.group).await;
         }
         SecurityGroupCommand::Create { name, no_outbound } => {

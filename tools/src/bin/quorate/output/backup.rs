@@ -1,8 +1,8 @@
 //! The tables of repositories, backups, schedules and backup tasks, and the recovery sheet.
 
 use hostd_api::backup::{
-    BackupDetails, BackupScheduleDetails, BackupScheduleView, BackupStatus, BackupTaskView, DrillStatus,
-    LiveRestoreStatus, ObjectBackupStatus, RecoveryKey, RepositoryView,
+    BackupDetails, BackupScheduleView, BackupStatus, BackupTaskView, DrillStatus, LiveRestoreStatus,
+    ObjectBackupStatus, RecoveryKey, RepositoryView,
 };
 use hostd_api::read::{Item, List};
 use statemachine::backup::{BackupObject, BackupRetention, BackupTiming, BackupWorkView, RepositoryLocation};
@@ -145,18 +145,18 @@ pub fn backup_timing(schedule: &BackupScheduleView) -> String {
     }
 }
 
-impl Tabular for List<BackupScheduleDetails> {
+impl Tabular for List<BackupScheduleView> {
     fn to_table(&self) -> Table {
         let mut table =
             Table::with_header(&["NAME", "REPOSITORY", "SELECTION", "EXCLUDED", "VMS", "WHEN", "KEEP", "RPO", "DRILL"]);
-        for BackupScheduleDetails { schedule: it, group } in &self.items {
+        for it in &self.items {
             let tags = it.tags.iter().map(|tag| format!("tag {tag}"));
             let selection: Vec<_> =
                 it.all.then(|| "all".to_owned()).into_iter().chain(it.vms.clone()).chain(tags).collect();
             table.row(vec![
                 it.name.clone(),
                 it.repository.clone(),
-                format!("{}{}", joined(&selection), if *group { " (as a group)" } else { "" }),
+                format!("{}{}", joined(&selection), if it.group { " (as a group)" } else { "" }),
                 joined(&it.excluded),
                 it.selected.to_string(),
                 backup_timing(it),

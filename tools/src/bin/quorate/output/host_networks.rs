@@ -1,6 +1,6 @@
 //! Tables of a host's own network, and of the roles of subnets.
 
-use hostd_api::network::{HostNetworkDetails, HostNetworkView, HostNicView, NetworkRoleView};
+use hostd_api::network::{HostNetworkView, HostNicView, NetworkRoleView};
 use hostd_api::read::{Item, List};
 use serde::Serialize;
 use statemachine::network::{ChangeStep, LldpNeighbor};
@@ -12,7 +12,7 @@ use crate::args::format_interface;
 #[derive(Serialize)]
 pub struct HostNetworkReport {
     #[serde(flatten)]
-    pub details: HostNetworkDetails,
+    pub details: HostNetworkView,
     /// `None` if the host could not be queried.
     pub neighbors: Option<Vec<LldpNeighbor>>,
 }
@@ -48,8 +48,8 @@ fn neighbor_table(neighbors: &[LldpNeighbor]) -> String {
 
 impl Show for Item<HostNetworkReport> {
     fn table(&self) -> String {
-        let HostNetworkReport { details: HostNetworkDetails { view, options, .. }, neighbors } = &self.item;
-        let HostNetworkView { host_name, config, nics, pending, last, edited, is_restored } = view;
+        let HostNetworkReport { details, neighbors } = &self.item;
+        let HostNetworkView { host_name, config, nics, pending, last, edited, is_restored, options, .. } = details;
         let mut fields = Table::bare();
         fields.field("host", host_name);
         config

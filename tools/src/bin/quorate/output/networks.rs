@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use hostd_api::network::{
-    AddressView, FullNetworkDetails, FullNetworkView, FurtherAddressesView, MacPoolView, NetworkCheck,
-    NetworkCheckDetails, NetworkKind, NicView, OverlayView, PathCheck, PhysicalView,
+    AddressView, FurtherAddressesView, MacPoolView, NetworkCheck, NetworkDetails, NetworkKind, NetworkView, NicView,
+    OverlayView, PathCheck, PhysicalView,
 };
 use hostd_api::read::{Item, List};
 use statemachine::network::{DhcpOptions, NicProfile, PathStatus, ProfileOptions};
@@ -12,7 +12,7 @@ use statemachine::network::{DhcpOptions, NicProfile, PathStatus, ProfileOptions}
 use super::table::{or_dash, yes_no};
 use super::{Show, Table};
 
-impl Show for List<FullNetworkView> {
+impl Show for List<NetworkView> {
     fn table(&self) -> String {
         let mut table =
             Table::with_header(&["NAME", "KIND", "SUBNET", "ADDRESSES", "UPLINK", "VLAN", "MTU", "PROBLEMS"]);
@@ -41,7 +41,7 @@ impl Show for List<FullNetworkView> {
 #[derive(serde::Serialize)]
 #[serde(transparent)]
 pub struct NetworkWithVfs {
-    pub network: Item<FullNetworkDetails>,
+    pub network: Item<NetworkDetails>,
     /// The device mapping of each profile whose NICs are VFs.
     #[serde(skip)]
     pub vf_mappings: BTreeMap<String, String>,
@@ -49,7 +49,7 @@ pub struct NetworkWithVfs {
 
 impl Show for NetworkWithVfs {
     fn table(&self) -> String {
-        let FullNetworkDetails { network, addresses, nics, further_addresses, .. } = &self.network.item;
+        let NetworkDetails { network, addresses, nics, further_addresses, .. } = &self.network.item;
         let mut fields = Table::bare();
         fields.field("name", &network.name);
         fields.field("kind", kind(network));
@@ -76,16 +76,16 @@ impl Show for NetworkWithVfs {
 #[derive(serde::Serialize)]
 #[serde(transparent)]
 pub struct NetworkCheckTable {
-    pub details: NetworkCheckDetails,
+    pub details: NetworkCheck,
     #[serde(skip)]
     pub lists_paths: bool,
 }
 
 impl Show for NetworkCheckTable {
     fn table(&self) -> String {
-        let NetworkCheckDetails { check, paths } = &self.details;
+        let NetworkCheck { hosts, paths, .. } = &self.details;
         if !self.lists_paths {
-            return check.table();
+            return self.details.table();
         }
         let mut table = Table::with_header(&["HOST", "PATH", "TARGET", "RESULT"]);
         for PathCheck { host_name, result } in paths {
@@ -97,7 +97,7 @@ impl Show for NetworkCheckTable {
             let target = or_dash(Some(&result.target).filter(|target| !target.is_empty()));
             table.row(vec![host_name.clone(), result.path.as_str().to_owned(), target, outcome]);
         }
-        for host in check.hosts.iter().filter(|host| paths.iter().all(|path| path.host_name != host.host_name)) {
+        for host in hosts.iter().filter(|host| paths.iter().all(|path| path.host_name != host.host_name)) {
             let why = host.problem.as_deref().unwrap_or("it needs feature level 13");
             table.row(vec![host.host_name.clone(), "-".to_owned(), "-".to_owned(), format!("not tested: {why}")]);
         }
@@ -164,7 +164,7 @@ fn overlay_fields(fields: &mut Table, overlay: &OverlayView) {
     fields.field("VNI", overlay.vni);
 }
 
-fn routing_fields(fields: &mut Table, details: &FullNetworkDetails) {
+fn routing_fields(fields: &mut Table, details: &NetworkDetails) {
     let Some(options) = &details.network.options else { return };
     if let Some(router) = &options.router {
         fields.field("router", router);
@@ -182,7 +182,7 @@ fn routing_fields(fields: &mut Table, details: &FullNetworkDetails) {
 
 fn physical_fields(
     fields: &mut Table,
-    network: &FullNetworkView,
+    network: &NetworkView,
     physical: &PhysicalView,
     vf_mappings: &BTreeMap<String, String>,
 ) {
@@ -232,7 +232,7 @@ fn nic_table(nics: &[NicView]) -> String {
     table.render()
 }
 
-fn kind(network: &FullNetworkView) -> &'static str {
+fn kind(network: &NetworkView) -> &'static str {
     match network.kind {
         NetworkKind::Overlay(_) => "overlay",
         NetworkKind::Layer2(_) => "layer 2 overlay",

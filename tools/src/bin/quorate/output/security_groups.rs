@@ -1,6 +1,6 @@
 //! Tables of security groups, address sets and dropped packets, and the explanation of a connection.
 
-use hostd_api::network::{AddressSetView, DroppedPackets, FullGroupDetails, FullGroupView};
+use hostd_api::network::{AddressSetView, DroppedPackets, SecurityGroupDetails, SecurityGroupView};
 use hostd_api::read::{Item, List};
 use jiff::Timestamp;
 use statemachine::network::{TrafficDirection, TrafficExplanation};
@@ -9,7 +9,7 @@ use super::fields::relative_time;
 use super::table::or_dash;
 use super::{Show, Table, name};
 
-impl Show for List<FullGroupView> {
+impl Show for List<SecurityGroupView> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["NAME", "INBOUND RULES", "OUTBOUND RULES", "NICS"]);
         for group in &self.items {
@@ -22,9 +22,9 @@ impl Show for List<FullGroupView> {
     }
 }
 
-impl Show for Item<FullGroupDetails> {
+impl Show for Item<SecurityGroupDetails> {
     fn table(&self) -> String {
-        let FullGroupDetails { group, nics } = &self.item;
+        let SecurityGroupDetails { group, nics } = &self.item;
         let mut fields = Table::bare();
         fields.field("name", &group.name);
         let rules = group.all_rules();
