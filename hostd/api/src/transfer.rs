@@ -13,7 +13,7 @@ use crate::vm::VmCreate;
 pub const DEFINITION_MAX_BYTES: usize = 4 << 20;
 
 /// Settings that reach beyond a VM. An import drops them unless the field `keep` of its request names their class.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum SettingClass {
@@ -72,6 +72,12 @@ pub struct ImportPreviewBody {
     pub virtio: bool,
     /// For a guest whose clock ran in the local time of its host.
     pub utc_offset_minutes: i16,
+    /// The settings that reach beyond the VM and are kept: `links`, `nic-settings`, `probes`, `resources` or `all`. The
+    /// others are dropped, and listed in `notices`.
+    #[schema(value_type = Vec<String>)]
+    pub keep: Vec<SettingClass>,
+    /// Maps the IDs of host devices to device mappings.
+    pub devices: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]

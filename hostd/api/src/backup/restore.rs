@@ -93,6 +93,9 @@ pub struct BackupRestore {
     pub disks: Vec<String>,
     /// Start the VM at once, and copy its data while it runs.
     pub live: bool,
+    /// A copy keeps the TPM keys of its source, which BitLocker needs. Default: it gets new ones.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_tpm: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

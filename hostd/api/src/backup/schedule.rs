@@ -32,6 +32,9 @@ pub struct BackupScheduleBody {
     pub rpo_minutes: Option<u32>,
     /// Regular restore drills of the selected VMs.
     pub drill: Option<DrillSchedule>,
+    /// Back up the selected VMs together, so that their backups are consistent with each other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub group: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,6 +1,7 @@
 //! `/v1/templates`, `/v1/clones`, `/v1/pools`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use statemachine::State;
@@ -35,9 +36,12 @@ pub struct TemplateCreate {
     /// Remove the host name, SSH host keys and machine id from a Linux image.
     #[serde(default)]
     pub seal: bool,
+    /// A copy keeps the TPM keys of its source, which BitLocker needs. Default: it gets new ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_tpm: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VmClone {
     pub name: String,
@@ -51,6 +55,25 @@ pub struct VmClone {
     /// Overrides of the source's spec.
     #[serde(default)]
     pub spec: VmSpecBody,
+    /// A copy keeps the TPM keys of its source, which BitLocker needs. Default: it gets new ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_tpm: bool,
+}
+
+/// The stored hash of a request with a password covers this output, followed by `keep_tpm`. A host of 0.4 must compute
+/// the same hash for a retry.
+impl fmt::Debug for VmClone {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let VmClone { name, from, full, storage, spec, keep_tpm: _ } = self;
+        formatter
+            .debug_struct("VmClone")
+            .field("name", name)
+            .field("from", from)
+            .field("full", full)
+            .field("storage", storage)
+            .field("spec", spec)
+            .finish()
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

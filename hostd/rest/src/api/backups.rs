@@ -78,8 +78,8 @@ routes! {
 
     /// Creates or replaces a backup schedule.
     PUT "/v1/backup-schedules/{schedule}" [ProjectWrite]
-    set_schedule(writer, schedule: Path("The name"), group: Flag, body: Body<BackupScheduleBody>) -> WriteResponse
-        => schedules::set_with(&writer, schedule, body, group).await?;
+    set_schedule(writer, schedule: Path("The name"), body: Body<BackupScheduleBody>) -> WriteResponse
+        => schedules::set(&writer, schedule, body).await?;
 
     /// The backups that the schedule's retention, or another one, would remove now. This reads the repository.
     GET "/v1/backup-schedules/{schedule}/expired" [ProjectRead] { path_first: true }

@@ -187,11 +187,6 @@ impl Arguments {
         Ok((extract::decode(&json)?, id))
     }
 
-    pub(super) fn take_flag(self, field: &str) -> (bool, Arguments) {
-        let (is_set, json) = extract::take_flag(field, self.json.clone());
-        (is_set, Arguments { json, ..self })
-    }
-
     pub(super) fn api(&self) -> Api {
         self.api.clone()
     }

@@ -268,7 +268,7 @@ pub(super) fn take_id(json: Bytes) -> Result<(Option<ChosenId>, Bytes), Failure>
 
 /// Removes a boolean field from a JSON object and returns whether it was `true`. A field of another type stays, and is
 /// rejected later.
-pub(super) fn take_flag(field: &str, json: Bytes) -> (bool, Bytes) {
+fn take_flag(field: &str, json: Bytes) -> (bool, Bytes) {
     // Most bodies are parsed only once. A backslash could spell the name with an escape.
     if std::str::from_utf8(&json).is_ok_and(|text| !text.contains(field) && !text.contains('\\')) {
         return (false, json);

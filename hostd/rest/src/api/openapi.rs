@@ -81,22 +81,6 @@ pub fn document() -> Value {
             "description": "The id of the new object, which only a site admin may choose. Default: a new one.",
         });
     }
-    for body in ["VmClone", "TemplateCreate", "BackupRestore"] {
-        schemas[body]["properties"]["keep_tpm"] = json!({
-            "type": "boolean",
-            "description": "A copy keeps the TPM keys of its source, which BitLocker needs. Default: it gets new ones.",
-        });
-    }
-    schemas["BackupScheduleBody"]["properties"]["group"] = json!({
-        "type": "boolean",
-        "description": "Back up the selected VMs together, so that their backups are consistent with each other.",
-    });
-    schemas["ImportPreviewBody"]["properties"]["keep"] = json!({
-        "type": "array",
-        "items": {"type": "string"},
-        "description": "The settings that reach beyond the VM and are kept: `links`, `nic-settings`, `probes`, \
-            `resources` or `all`. The others are dropped, and listed in `notices`.",
-    });
     schemas["EventView"]["properties"]["description"] = json!({"$ref": "#/components/schemas/EventDescription"});
     describe_headers(&mut document);
     document

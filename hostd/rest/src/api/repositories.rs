@@ -145,8 +145,7 @@ routes! {
         writer,
         repository: Path("The name"),
         backup: Path("The id, or a unique prefix of it"),
-        keep_tpm: Flag,
         body: Body<BackupRestore>,
     ) -> RestoreResponse
-        => restore::restore_with(&writer, &repository, &backup, body, keep_tpm).await?;
+        => restore::restore(&writer, &repository, &backup, body).await?;
 }

@@ -167,7 +167,6 @@ impl Options {
 /// | `Paging<T>` | the parameters that filter, sort and page a list of `T`, which `Query` then ignores |
 /// | `Body<T>` | the JSON body; a write without one accepts only an empty body |
 /// | `BodyWithId<T>` | the body and its optional field `id`, as a pair |
-/// | `Flag` | an optional boolean field of the body with the argument's name; must precede the body |
 /// | `SecretBody<T>(name)` | the body of a write to the object `name`; required if `T` contains a `SecretText` |
 /// | `Api`, `Address`, `Headers` | the process, the client's address, the request headers |
 /// | `Revocation` | the notice that the caller has lost access, for a stream that ends with a message |
@@ -212,9 +211,6 @@ macro_rules! routes {
 }
 
 macro_rules! bind_argument {
-    ($from:ident, $proof:tt, $name:tt: Flag) => {
-        let ($name, $from) = $from.take_flag(stringify!($name));
-    };
     ($from:ident, $writer:tt, $body:tt: SecretBody<$type:ty>($name:expr)) => {
         let $body = $from.body::<$type>()?;
         let $writer = super::extract::rehash_without_secrets($writer, $name, &$body);

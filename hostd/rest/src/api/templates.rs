@@ -19,8 +19,8 @@ routes! {
 
     /// Creates a template, or its next version. The response's `seq` is the job id.
     POST "/v1/templates" [ProjectWrite, TemplateManage]
-    create(writer, keep_tpm: Flag, body: Body<TemplateCreate>) -> WriteResponse
-        => templates::create_with(&writer, body, keep_tpm).await?;
+    create(writer, body: Body<TemplateCreate>) -> WriteResponse
+        => templates::create(&writer, body).await?;
 
     /// Deletes one version of a template. Its thin clones keep the layers that they need.
     DELETE "/v1/templates/{template}" [Create, TemplateManage]
@@ -29,13 +29,13 @@ routes! {
 
     /// Creates a VM from a template, a VM or a snapshot. The response's `seq` is the job id.
     POST "/v1/clones" [Create, VmCreate]
-    clone(writer, keep_tpm: Flag, (body, id): BodyWithId<VmClone>) -> WriteResponse
-        => templates::clone_with(&writer, None, body, id, keep_tpm).await?;
+    clone(writer, (body, id): BodyWithId<VmClone>) -> WriteResponse
+        => templates::clone(&writer, None, body, id).await?;
 
     /// Like `POST /v1/clones`, and creates the VM in this cluster.
     POST "/v1/clusters/{cluster}/clones" [Create, VmCreate]
-    clone_into(writer, cluster: Path, keep_tpm: Flag, (body, id): BodyWithId<VmClone>) -> WriteResponse
-        => templates::clone_with(&writer, Some(&cluster), body, id, keep_tpm).await?;
+    clone_into(writer, cluster: Path, (body, id): BodyWithId<VmClone>) -> WriteResponse
+        => templates::clone(&writer, Some(&cluster), body, id).await?;
 
     /// The pools that the caller may see.
     GET "/v1/pools" [FilteredRead]

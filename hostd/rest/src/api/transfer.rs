@@ -1,11 +1,8 @@
 //! `/v1/imports/preview` and `/v1/vms/{vm}/ovf`.
 
-use std::collections::BTreeMap;
-
 use axum::body::{Body, to_bytes};
 use hostd_api::problem::Code;
-use hostd_api::transfer::{DEFINITION_MAX_BYTES, ImportPreview, ImportPreviewBody, OvfPackage, SettingClass};
-use serde::Deserialize;
+use hostd_api::transfer::{DEFINITION_MAX_BYTES, ImportPreview, ImportPreviewBody, OvfPackage};
 
 use super::extract::decode;
 use super::failure::Failure;
@@ -30,24 +27,10 @@ routes! {
         => transfer::package(&requester, &vm).await?;
 }
 
-/// A new field of [`ImportPreviewBody`] would break the programs that construct one.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PreviewRequest {
-    #[serde(flatten)]
-    body: ImportPreviewBody,
-    #[serde(default)]
-    keep: Vec<SettingClass>,
-    /// Maps the IDs of host devices to device mappings.
-    #[serde(default)]
-    devices: BTreeMap<String, String>,
-}
-
 async fn preview_import(requester: Requester, body: Body) -> Result<ImportPreview, Failure> {
     let importer = Importer::authorize(requester)?;
     let json = to_bytes(body, PREVIEW_MAX_BYTES).await.map_err(|_| {
         Failure::new(Code::BodyTooLarge, format!("the body is incomplete, or has more than {PREVIEW_MAX_BYTES} bytes"))
     })?;
-    let PreviewRequest { body, keep, devices } = decode(&json)?;
-    Ok(importer.preview_with_devices(body, keep, devices).await?)
+    Ok(importer.preview(decode(&json)?).await?)
 }

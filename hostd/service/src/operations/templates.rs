@@ -69,12 +69,7 @@ pub async fn devices(reader: &FilteredReader, name: &str, query: &ReadQuery) -> 
 }
 
 pub async fn create(writer: &Writer, body: TemplateCreate) -> Result<WriteResponse, Problem> {
-    create_with(writer, body, false).await
-}
-
-/// Like [`create`], and can keep the TPM keys of the source.
-pub async fn create_with(writer: &Writer, body: TemplateCreate, keep_tpm: bool) -> Result<WriteResponse, Problem> {
-    let TemplateCreate { name, from, note, storage, seal } = body;
+    let TemplateCreate { name, from, note, storage, seal, keep_tpm } = body;
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
     writer.write(writer.copy_command(VmCopy::Template { name, note, from, domain, seal }, keep_tpm)).await
 }
@@ -92,26 +87,15 @@ pub async fn clone(
     body: VmClone,
     id: Option<ChosenId>,
 ) -> Result<WriteResponse, Problem> {
-    clone_with(writer, cluster, body, id, false).await
-}
-
-/// Like [`clone`], and can keep the TPM keys of the source.
-pub async fn clone_with(
-    writer: &Writer,
-    cluster: Option<&str>,
-    body: VmClone,
-    id: Option<ChosenId>,
-    keep_tpm: bool,
-) -> Result<WriteResponse, Problem> {
     match body.from {
         OriginalBody::Template(_) => {
             writer.reject_without_role(UserRole::Operator, reasons::SCOPE_TEMPLATE, Roles::highest_on_templates)?;
         }
         OriginalBody::Vm(_) | OriginalBody::Snapshot { .. } => writer.reject_without_admin_cluster()?,
     }
-    let request = (cluster, &body, id.as_ref().map(|id| id.0), keep_tpm);
+    let request = (cluster, &body, id.as_ref().map(|id| id.0), body.keep_tpm);
     let (writer, secrets) = SealedSecrets::of(writer, body.spec.secrets(), &request).await?;
-    let (writer, VmClone { name, from, full, storage, mut spec }) = (&writer, body);
+    let (writer, VmClone { name, from, full, storage, mut spec, keep_tpm }) = (&writer, body);
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
     guest_secrets::seal_documents(writer, &mut spec.first_boot, &mut spec.unattend, None).await?;
     let paths = super::vms::paths_of(&spec).collect();

@@ -1,6 +1,6 @@
 //! The definitions for an import or export. Both need the role that uploads and downloads disks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use base64::Engine;
@@ -13,7 +13,6 @@ use hostd_api::problem::Code;
 use hostd_api::storage::{DiskView, find};
 use hostd_api::transfer::{
     DEFINITION_MAX_BYTES, ImportImage, ImportPreview, ImportPreviewBody, OvfDisk, OvfPackage, OvfVariables,
-    SettingClass,
 };
 use hostd_api::vm::VmView;
 use hostd_node::guest_documents;
@@ -45,25 +44,6 @@ impl Importer {
 
     /// Converts a definition without changing anything.
     pub async fn preview(&self, body: ImportPreviewBody) -> Result<ImportPreview, Problem> {
-        self.preview_keeping(body, Vec::new()).await
-    }
-
-    /// Like [`Importer::preview`], but trusts the file with the settings in `keep`.
-    pub async fn preview_keeping(
-        &self,
-        body: ImportPreviewBody,
-        keep: Vec<SettingClass>,
-    ) -> Result<ImportPreview, Problem> {
-        self.preview_with_devices(body, keep, BTreeMap::new()).await
-    }
-
-    /// Like [`Importer::preview_keeping`]. `devices` maps the IDs of host devices to device mappings.
-    pub async fn preview_with_devices(
-        &self,
-        body: ImportPreviewBody,
-        keep: Vec<SettingClass>,
-        devices: BTreeMap<String, String>,
-    ) -> Result<ImportPreview, Problem> {
         let project = selected();
         let fold = self.0.current_fold().await?;
         let roles = self.0.caller.narrow_roles(&fold.state);
@@ -72,7 +52,7 @@ impl Importer {
             let _permit = permit;
             let file = body.file_name.clone();
             let mappings = usable_mappings(&fold.state, roles.as_ref(), project);
-            convert(&fold.state, roles.as_ref(), body, &keep, &mappings, devices)
+            convert(&fold.state, roles.as_ref(), body, &mappings)
                 .map_err(|why| Problem::new(Code::BadRequest, printable(&format!("cannot import {file}: {why}"))))
         });
         conversion.await.map_err(|error| Problem::new(Code::Internal, format!("the conversion failed: {error}")))?
@@ -84,9 +64,7 @@ fn convert(
     state: &State,
     roles: Option<&Roles>,
     body: ImportPreviewBody,
-    keep: &[SettingClass],
     mappings: &[DeviceMappingView],
-    devices: BTreeMap<String, String>,
 ) -> Result<ImportPreview, String> {
     let bytes = BASE64_STANDARD.decode(&body.content_base64).map_err(|_| "content_base64 is not valid base64")?;
     if bytes.len() > DEFINITION_MAX_BYTES {
@@ -98,7 +76,7 @@ fn convert(
         bridges: body.networks,
         networks: site::physical_networks(&networks),
         device_mappings: site::device_mappings(mappings),
-        devices,
+        devices: body.devices,
         force_bios: body.bios,
         force_virtio: body.virtio,
         new_macs: body.unique,
@@ -114,7 +92,7 @@ fn convert(
         &stem,
         &Selection { vm: body.vm, configuration: body.configuration },
         &options,
-        keep,
+        &body.keep,
     )?;
     if body.unique {
         site::make_unique(&mut imported);

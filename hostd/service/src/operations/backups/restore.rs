@@ -119,19 +119,9 @@ pub async fn restore(
     backup: &str,
     body: BackupRestore,
 ) -> Result<RestoreResponse, Problem> {
-    restore_with(writer, repository, backup, body, false).await
-}
-
-/// Like [`restore`], and a copy can keep the TPM keys of the backup, as the other modes always do.
-pub async fn restore_with(
-    writer: &Writer,
-    repository: &str,
-    backup: &str,
-    body: BackupRestore,
-    keep_tpm: bool,
-) -> Result<RestoreResponse, Problem> {
     writer.require_site_or_project_admin()?;
     check_options(&body)?;
+    let keep_tpm = body.keep_tpm;
     let visible = VisibleBackups::open(&writer.host, writer.caller, Right::Administer, repository).await?;
     let (backup, repository) = (visible.find(backup).await?, visible.repository);
     let (info, _, definition) = read_manifest(&visible.access, &backup).await?;

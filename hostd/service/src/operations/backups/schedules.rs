@@ -47,16 +47,8 @@ pub async fn summary(reader: &Reader, query: &ReadQuery) -> Result<Item<BackupSu
 }
 
 pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Result<WriteResponse, Problem> {
-    set_with(writer, name, body, false).await
-}
-
-pub async fn set_with(
-    writer: &Writer,
-    name: String,
-    body: BackupScheduleBody,
-    is_group: bool,
-) -> Result<WriteResponse, Problem> {
-    let BackupScheduleBody { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes, drill } = body;
+    let BackupScheduleBody { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes, drill, group } =
+        body;
     let definition = BackupSchedule {
         repository: names::normal(&repository),
         all,
@@ -70,7 +62,7 @@ pub async fn set_with(
         since_ms: 0,
         drill,
     };
-    let command = match is_group {
+    let command = match group {
         true => BackupCommand::GroupScheduleSet { name, definition },
         false => BackupCommand::ScheduleSet { name, definition },
     };

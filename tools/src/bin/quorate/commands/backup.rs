@@ -10,7 +10,6 @@ use hostd_api::display::{moment, printable};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::write::WriteResponse;
-use serde::Serialize;
 use statemachine::Seq;
 use statemachine::backup::BackupTiming;
 
@@ -183,10 +182,10 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         None => (RestoreMode::Recreate, vm),
     };
     let networks = unique_pairs("--network", network).map_err(Failure::Usage)?;
-    let body = BackupRestore { mode, name: Some(name.clone()), cluster, storage, networks, disks: disk, live };
+    let body =
+        BackupRestore { mode, name: Some(name.clone()), cluster, storage, networks, disks: disk, live, keep_tpm };
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
-    let request = super::tpm::CopyBody { body: &body, keep_tpm };
-    let RestoreResponse { write, warnings } = context.client.post(&path, &request).await?;
+    let RestoreResponse { write, warnings } = context.client.post(&path, &body).await?;
     if body.mode == RestoreMode::Copy && !keep_tpm {
         super::tpm::warn_of_keys(context, &name, write.seq).await;
     }
@@ -207,13 +206,6 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     job::finish(context, &write, &printable(&format!("VM {name} restored from backup {id} of {at}; {state}"))).await
 }
 
-#[derive(Serialize)]
-struct ScheduleRequest {
-    #[serde(flatten)]
-    body: BackupScheduleBody,
-    group: bool,
-}
-
 async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(), Failure> {
     let BackupScheduleArgs { name, place, all, vm, tag, exclude, daily, interval, zone, keep, rpo, group, drills } =
         args;
@@ -229,9 +221,9 @@ async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(),
         keep,
         rpo_minutes: rpo.map(minutes),
         drill: drills.into_schedule(),
+        group,
     };
-    let request = ScheduleRequest { body, group };
-    let response: WriteResponse = context.client.put(&["v1", "backup-schedules", &name], &request).await?;
+    let response: WriteResponse = context.client.put(&["v1", "backup-schedules", &name], &body).await?;
     let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
     let schedules: List<BackupScheduleView> = context.client.get(&["v1", "backup-schedules"], &query).await?;
     let saved = schedules.items.iter().find(|it| it.name == statemachine::names::normal(&name));

@@ -48,6 +48,7 @@ pub(super) async fn for_new_vm(
                 full: origin.full,
                 storage: origin.storage.clone(),
                 spec: body.spec.clone(),
+                keep_tpm: origin.keep_tpm,
             };
             for level in VERSION_LEVELS {
                 clone.spec.machine = Some(with_firmware(firmware, level));

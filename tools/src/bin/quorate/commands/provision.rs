@@ -39,13 +39,17 @@ pub async fn create(
     if let Some(template) = template {
         let cluster = body.cluster.map(|id| id.to_string());
         check_scheduling(context, &body).await?;
-        let clone = VmClone { name: body.name, from: OriginalBody::Template(template), full, storage, spec: body.spec };
+        let clone = VmClone {
+            name: body.name,
+            from: OriginalBody::Template(template),
+            full,
+            storage,
+            spec: body.spec,
+            keep_tpm,
+        };
         let response: WriteResponse = context
             .client
-            .post(
-                &super::template::clones_path(cluster.as_deref()),
-                &super::tpm::CopyBody { body: &WithId { body: &clone, id }, keep_tpm },
-            )
+            .post(&super::template::clones_path(cluster.as_deref()), &WithId { body: &clone, id })
             .await?;
         if !keep_tpm {
             super::tpm::warn_of_keys(context, &clone.name, response.seq).await;

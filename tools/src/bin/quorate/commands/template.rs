@@ -8,7 +8,7 @@ use hostd_api::write::WriteResponse;
 
 use super::Context;
 use super::job::{confirm, finish};
-use super::tpm::{self, CopyBody};
+use super::tpm;
 use crate::args::{DuplicateArgs, PoolArgs, PoolCommand, TemplateCommand};
 use crate::exit::Failure;
 use crate::output;
@@ -21,10 +21,16 @@ pub async fn run(context: &Context, command: TemplateCommand) -> Result<(), Fail
             super::owners::list(context, &client.get::<List<TemplateView>>(&["v1", "templates"], &()).await?).await
         }
         TemplateCommand::Create { from, note, seal } => {
-            let body = TemplateCreate { from: from.original(), name: from.name, note, storage: from.storage, seal };
+            let body = TemplateCreate {
+                from: from.original(),
+                name: from.name,
+                note,
+                storage: from.storage,
+                seal,
+                keep_tpm: from.keep_tpm,
+            };
             let done = format!("template {0} created; use it with `quorate vm create NAME --template {0}`", body.name);
-            let response: WriteResponse =
-                client.post(&["v1", "templates"], &CopyBody { body: &body, keep_tpm: from.keep_tpm }).await?;
+            let response: WriteResponse = client.post(&["v1", "templates"], &body).await?;
             if !from.keep_tpm {
                 tpm::warn_of_keys(context, &from.vm, response.seq).await;
             }
@@ -50,9 +56,9 @@ pub async fn clone(context: &Context, args: DuplicateArgs, cluster: Option<&str>
         full: true,
         storage: args.storage,
         spec: VmSpecBody::default(),
+        keep_tpm: args.keep_tpm,
     };
-    let response: WriteResponse =
-        context.client.post(&clones_path(cluster), &CopyBody { body: &body, keep_tpm: args.keep_tpm }).await?;
+    let response: WriteResponse = context.client.post(&clones_path(cluster), &body).await?;
     if !args.keep_tpm {
         tpm::warn_of_keys(context, &body.name, response.seq).await;
     }

@@ -1,17 +1,9 @@
 //! `--keep-tpm` of the commands that copy a VM.
 
-use serde::Serialize;
 use statemachine::Seq;
 
 use super::Context;
 use crate::output;
-
-#[derive(Serialize)]
-pub struct CopyBody<'a, T> {
-    #[serde(flatten)]
-    pub body: &'a T,
-    pub keep_tpm: bool,
-}
 
 /// Reports the TPM keys of a copy that was made without `--keep-tpm`. `vm` is the copy, or the source of a template.
 pub async fn warn_of_keys(context: &Context, vm: &str, seq: Seq) {
