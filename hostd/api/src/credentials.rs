@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::secret::SecretText;
-use crate::session::{PasswordChange, PasswordSignIn, SessionView};
+use crate::session::{PasswordSignIn, SessionView};
 
 /// `POST /v1/session/password` and `POST /v1/session/login`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -38,8 +38,7 @@ impl From<PasswordSignIn> for SignInBody {
 /// `PUT /v1/session/password`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = PasswordChange)]
-pub struct PasswordChangeBody {
+pub struct PasswordChange {
     #[schema(value_type = String)]
     pub old: SecretText,
     #[schema(value_type = String)]
@@ -48,12 +47,6 @@ pub struct PasswordChangeBody {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub code: Option<SecretText>,
-}
-
-impl From<PasswordChange> for PasswordChangeBody {
-    fn from(PasswordChange { old, new }: PasswordChange) -> PasswordChangeBody {
-        PasswordChangeBody { old, new, code: None }
-    }
 }
 
 /// The response to `POST /v1/session/login`.

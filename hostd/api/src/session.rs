@@ -66,16 +66,6 @@ pub struct PasswordSignIn {
     pub password: SecretText,
 }
 
-/// `PUT /v1/session/password`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct PasswordChange {
-    #[schema(value_type = String)]
-    pub old: SecretText,
-    #[schema(value_type = String)]
-    pub new: SecretText,
-}
-
 /// `POST /v1/session/oidc/start`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hostd_api::Problem;
-use hostd_api::credentials::{LoginResponse, PasswordChangeBody, SignInBody};
+use hostd_api::credentials::{LoginResponse, PasswordChange, SignInBody};
 use hostd_api::problem::Code;
 use hostd_api::session::{
     OidcSignIn, OidcStart, OidcStarted, SESSION_COOKIE, SessionView, SignIn, SignInLink, SignInMethods,
@@ -64,7 +64,7 @@ routes! {
 
     /// A local user changes their own password.
     PUT "/v1/session/password" [Reauthenticate]
-    change((reader, attempt), body: Body<PasswordChangeBody>) -> NoContent("Their other browsers are signed out")
+    change((reader, attempt), body: Body<PasswordChange>) -> NoContent("Their other browsers are signed out")
         => {
             reader.set_password(attempt.address, body).await?;
             StatusCode::NO_CONTENT

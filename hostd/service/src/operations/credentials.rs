@@ -4,8 +4,7 @@
 use std::net::IpAddr;
 
 use hostd_api::credentials::{
-    LoginResponse, PasswordChangeBody, RecoveryCodes, SignInBody, TotpConfirmation, TotpEnableBody, TotpSecret,
-    TotpStatus,
+    LoginResponse, PasswordChange, RecoveryCodes, SignInBody, TotpConfirmation, TotpEnableBody, TotpSecret, TotpStatus,
 };
 use hostd_api::problem::Code;
 use hostd_api::write::WriteResponse;
@@ -132,7 +131,7 @@ impl FilteredReader {
     }
 
     /// Changes the caller's password, and ends their other sessions.
-    pub async fn set_password(&self, address: IpAddr, body: PasswordChangeBody) -> Result<(), Problem> {
+    pub async fn set_password(&self, address: IpAddr, body: PasswordChange) -> Result<(), Problem> {
         let action = async { Ok(AccountAction::PasswordChange { new: password::hash(&body.new).await? }) };
         self.confirmed(address, &body.old, body.code.as_ref(), action).await
     }

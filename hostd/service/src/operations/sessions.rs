@@ -7,8 +7,7 @@ use std::time::Instant;
 
 use hostd_api::problem::Code;
 use hostd_api::session::{
-    LINK_FRAGMENT, OidcSignIn, OidcStart, OidcStarted, PasswordChange, PasswordSignIn, SessionView, SignInLink,
-    SignInMethods,
+    LINK_FRAGMENT, OidcSignIn, OidcStart, OidcStarted, PasswordSignIn, SessionView, SignInLink, SignInMethods,
 };
 use hostd_api::token_text::TokenTextError;
 use hostd_api::{ApiToken, Problem, Secret, SecretText, find, time};
@@ -93,16 +92,6 @@ pub fn start_oidc(host: &Host, start: &OidcStart) -> Result<OidcStarted, Problem
 /// Signs a browser in after its redirect from an OpenID Connect provider.
 pub async fn by_code(host: &Host, address: IpAddr, shown: OidcSignIn) -> Result<NewSession, Problem> {
     admit_user(host, address, users::identify(&host.member, Credentials::Code(shown)).await?).await
-}
-
-/// Changes the password of a caller who has no second factor, and ends their other sessions.
-pub async fn change_password(
-    host: Arc<Host>,
-    caller: Caller,
-    address: IpAddr,
-    change: PasswordChange,
-) -> Result<(), Problem> {
-    FilteredReader { host, caller }.set_password(address, change.into()).await
 }
 
 async fn admit_user(host: &Host, address: IpAddr, (name, proof): (Account, AuthProof)) -> Result<NewSession, Problem> {
