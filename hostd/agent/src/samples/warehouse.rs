@@ -37,8 +37,7 @@ const RESPONSE_MAX_BYTES: u64 = ReportRequest::RESPONSE_MAX_BYTES as u64;
 const PARALLEL_HOSTS_MAX: usize = 16;
 /// The last round of a search, after this host, the one that responded last, and the elected ones.
 const OTHER_HOSTS: usize = 3;
-const NO_DWHD: &str =
-    "the host or its dwhd does not respond, or is of release 0.3 or older; see `systemctl status dwhd` there";
+const NO_DWHD: &str = "the host or its dwhd does not respond; see `systemctl status dwhd` there";
 const NO_HOST: &str = "the host is unreachable; start it, or remove it so that another host is elected";
 /// Limits concurrent queries, because `dwhd` handles them sequentially and they share the transport with heartbeats.
 static QUERY_SLOTS: WorkLimit = WorkLimit::new("queries to the data warehouse", 8, Duration::ZERO);
@@ -181,10 +180,8 @@ where
 
 fn unavailable(member: &Member, why: &str) -> Problem {
     let hosts = WarehouseElection::of(&member.fold().state, member.own()).history_hosts.join(", ");
-    // An older dwhd closes the connection, which looks the same as a failure.
     Problem::new(Code::NoWarehouse, why).action(format!(
-        "see `systemctl status dwhd` on the history hosts ({hosts}), or on the host that writes to PostgreSQL; upgrade \
-         and restart a dwhd of release 0.3 or older"
+        "see `systemctl status dwhd` on the history hosts ({hosts}), or on the host that writes to PostgreSQL"
     ))
 }
 
