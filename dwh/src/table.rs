@@ -55,6 +55,7 @@ macro_rules! rows {
         $crate::table::from_columns! {
             $(#[$doc])*
             #[derive(Debug, Clone, PartialEq, Default, serde::Serialize)]
+            #[allow(unreachable_pub, reason = "only some tables are in public modules")]
             pub struct $name { $($(#[$key_doc])* pub $key: $key_type,)+ $($(#[$value_doc])* pub $value: $type,)* }
         }
 

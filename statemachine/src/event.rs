@@ -1112,11 +1112,12 @@ mod tests {
     use super::*;
 
     /// A log whose only kind of event has grown a field.
+    #[expect(unreachable_pub, reason = "`events!` makes its items public")]
     mod grown {
         use super::*;
 
         #[derive(Serialize, Deserialize)]
-        pub struct SeenV1 {
+        pub(crate) struct SeenV1 {
             pub host: HostId,
         }
 

@@ -55,5 +55,5 @@ mod vdagent;
 pub mod virtio;
 pub mod vnc;
 
-#[cfg(feature = "fuzzing")]
+#[cfg(any(test, feature = "fuzzing"))]
 pub use vdagent::exercise::exercise_vdagent;

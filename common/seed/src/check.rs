@@ -18,13 +18,13 @@ pub(crate) const KEY_KINDS: [&str; 7] = [
     "sk-ecdsa-sha2-nistp256@openssh.com",
 ];
 
-pub fn check(seed: &Seed) -> Result<(), SeedError> {
+pub(crate) fn check(seed: &Seed) -> Result<(), SeedError> {
     settings(seed, &SeedExtras::default())?;
     user_data_of(seed)
 }
 
 /// Everything except the user data.
-pub fn settings(seed: &Seed, extras: &SeedExtras) -> Result<(), SeedError> {
+pub(crate) fn settings(seed: &Seed, extras: &SeedExtras) -> Result<(), SeedError> {
     instance_id(&seed.instance_id)?;
     host_name(&seed.host_name)?;
     if let Some(user) = &seed.user {
@@ -37,7 +37,7 @@ pub fn settings(seed: &Seed, extras: &SeedExtras) -> Result<(), SeedError> {
     network::check(&seed.network, extras)
 }
 
-pub fn user_data_of(seed: &Seed) -> Result<(), SeedError> {
+pub(crate) fn user_data_of(seed: &Seed) -> Result<(), SeedError> {
     seed.user_data.as_deref().map_or(Ok(()), user_data::check)
 }
 
@@ -47,7 +47,7 @@ fn instance_id(id: &str) -> Result<(), SeedError> {
     if fits { Ok(()) } else { Err(SeedError::InstanceId { length: id.len() }) }
 }
 
-pub fn host_name(name: &str) -> Result<(), SeedError> {
+pub(crate) fn host_name(name: &str) -> Result<(), SeedError> {
     if name.len() > Seed::MAX_HOST_NAME {
         return Err(SeedError::HostNameLength { length: name.len() });
     }

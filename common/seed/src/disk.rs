@@ -7,9 +7,9 @@ use fatfs::{Date, DateTime, FatType, FileSystem, FormatVolumeOptions, FsOptions,
 use crate::Seed;
 use crate::documents::Document;
 
-pub const NOCLOUD: [u8; 11] = *b"CIDATA     ";
+pub(crate) const NOCLOUD: [u8; 11] = *b"CIDATA     ";
 /// In lower case, as OpenStack writes it.
-pub const CONFIG_DRIVE: [u8; 11] = *b"config-2   ";
+pub(crate) const CONFIG_DRIVE: [u8; 11] = *b"config-2   ";
 /// `CIDA`. The same for every seed, because guests identify the disk by its label.
 const VOLUME_ID: u32 = 0x4349_4441;
 
@@ -30,7 +30,7 @@ impl TimeProvider for NoTime {
 }
 
 /// Sets every parameter explicitly: the library's defaults may change between versions, and the bytes must not.
-pub fn image(label: [u8; 11], documents: &[Document]) -> io::Result<Vec<u8>> {
+pub(crate) fn image(label: [u8; 11], documents: &[Document]) -> io::Result<Vec<u8>> {
     let mut disk = Cursor::new(vec![0; Seed::IMAGE_BYTES]);
     let layout = FormatVolumeOptions::new()
         .fat_type(FatType::Fat12)

@@ -23,12 +23,12 @@ use serde::Serialize;
 use crate::network::is_on_link;
 use crate::{Form, Interface, Seed, SeedExtras, User};
 
-pub struct Document {
+pub(crate) struct Document {
     pub name: &'static str,
     pub content: Vec<u8>,
 }
 
-pub fn of(seed: &Seed, extras: &SeedExtras, form: Form) -> serde_json::Result<Vec<Document>> {
+pub(crate) fn of(seed: &Seed, extras: &SeedExtras, form: Form) -> serde_json::Result<Vec<Document>> {
     let meta_data = MetaData { instance_id: &seed.instance_id, local_hostname: &seed.host_name };
     let user_data = seed.user_data.as_deref().unwrap_or("#cloud-config\n{}\n");
     let mut documents = vec![

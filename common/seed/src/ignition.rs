@@ -15,11 +15,11 @@ const DEFAULT_USER: &str = "core";
 const HOSTNAME_FILE: &str = "/etc/hostname";
 
 /// No format of cloud-init starts with a brace.
-pub fn config_of(seed: &Seed) -> Option<&str> {
+pub(crate) fn config_of(seed: &Seed) -> Option<&str> {
     seed.user_data.as_deref().filter(|text| text.starts_with('{'))
 }
 
-pub fn documents(text: &str, seed: &Seed, extras: &SeedExtras) -> Result<Vec<Document>, SeedExtrasError> {
+pub(crate) fn documents(text: &str, seed: &Seed, extras: &SeedExtras) -> Result<Vec<Document>, SeedExtrasError> {
     if text.len() > Seed::MAX_USER_DATA {
         return Err(SeedError::UserDataLength { length: text.len() }.into());
     }
@@ -74,7 +74,7 @@ fn merge(config: &mut Value, seed: &Seed, extras: &SeedExtras) -> Result<(), &'s
     Ok(())
 }
 
-pub fn is_replaced(config: &Value) -> bool {
+pub(crate) fn is_replaced(config: &Value) -> bool {
     config.pointer("/ignition/config/replace/source").is_some_and(Value::is_string)
 }
 

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use crate::{Addresses, Interface, Seed, SeedError, SeedExtras};
 
-pub fn check(interfaces: &[Interface], extras: &SeedExtras) -> Result<(), SeedError> {
+pub(crate) fn check(interfaces: &[Interface], extras: &SeedExtras) -> Result<(), SeedError> {
     if interfaces.len() > Seed::MAX_INTERFACES {
         return Err(SeedError::TooManyInterfaces { count: interfaces.len() });
     }
@@ -75,7 +75,7 @@ fn is_near(gateway: &IpAddr, networks: &[IpNet]) -> bool {
 
 /// Hosting providers assign a single address, `203.0.113.7/32`, with an on-link gateway in another subnet. If the
 /// address has a larger subnet, a gateway outside it is a typo.
-pub fn is_on_link(gateway: &IpAddr, networks: &[IpNet]) -> bool {
+pub(crate) fn is_on_link(gateway: &IpAddr, networks: &[IpNet]) -> bool {
     let mut same_family = networks.iter().filter(|network| network.addr().is_ipv4() == gateway.is_ipv4()).peekable();
     same_family.peek().is_some()
         && is_unicast(*gateway)

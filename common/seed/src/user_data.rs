@@ -20,7 +20,7 @@ const MIME_HEADER_SEARCH_BYTES: usize = 4096;
 
 /// Removes what would make cloud-init ignore the user data: a BOM, leading blank lines, and Windows line endings, which
 /// break the `#!` line.
-pub fn tidied(text: &str) -> String {
+pub(crate) fn tidied(text: &str) -> String {
     let mut text = text.replace("\r\n", "\n");
     if !text.contains('\n') {
         text = text.replace('\r', "\n");
@@ -28,7 +28,7 @@ pub fn tidied(text: &str) -> String {
     text.trim_start_matches(|ch: char| ch == '\u{feff}' || ch.is_whitespace()).to_owned()
 }
 
-pub fn check(text: &str) -> Result<(), SeedError> {
+pub(crate) fn check(text: &str) -> Result<(), SeedError> {
     if text.len() > Seed::MAX_USER_DATA {
         return Err(SeedError::UserDataLength { length: text.len() });
     }

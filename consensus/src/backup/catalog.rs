@@ -68,12 +68,12 @@ impl FileName {
         })
     }
 
-    pub fn first(&self) -> Option<Seq> {
+    pub(crate) fn first(&self) -> Option<Seq> {
         if let FileKind::Log { first } = self.kind { Some(first) } else { None }
     }
 
     /// All files of a state.
-    pub fn parts(self) -> impl Iterator<Item = FileName> {
+    pub(crate) fn parts(self) -> impl Iterator<Item = FileName> {
         let parts = if let FileKind::State { parts, .. } = self.kind { parts } else { 0 };
         (0..parts).map(move |part| FileName { kind: FileKind::State { part, parts }, ..self })
     }

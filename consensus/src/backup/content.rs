@@ -29,7 +29,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub fn of(fold: &Fold, sealing_keys: String, repository: String) -> Header {
+    pub(crate) fn of(fold: &Fold, sealing_keys: String, repository: String) -> Header {
         let (feature_level, digest) = (fold.state.feature_level(), fold.state.digest());
         Header { feature_level, head: fold.head, stamp: fold.stamp, digest, sealing_keys, repository }
     }

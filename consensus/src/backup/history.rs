@@ -28,7 +28,7 @@ pub(super) struct StartMarker {
 }
 
 impl StartMarker {
-    pub fn parse(name: &str) -> Option<StartMarker> {
+    pub(crate) fn parse(name: &str) -> Option<StartMarker> {
         let (history, at_ms) = name.strip_prefix("start.")?.split_once('.')?;
         Some(StartMarker { history: SiteId(history.parse().ok()?), at_ms: at_ms.parse().ok()? })
     }

@@ -43,7 +43,7 @@ fn changed_site() -> Log {
 }
 
 /// Stores the log without an inventory, leaves the backfill pending as the migration does, and opens the database again.
-pub async fn upgraded(url: &str, log: &Log) -> Database {
+pub(crate) async fn upgraded(url: &str, log: &Log) -> Database {
     let old = Database::open(url, true).await.unwrap();
     old.is_of(site()).await.unwrap();
     old.write(&merged(&rows_of(log))).await.unwrap();

@@ -12,7 +12,7 @@ const FIRST: HostId = HostId(1);
 
 /// A site's log, as its event stream returns it.
 #[derive(Default)]
-pub struct Log {
+pub(crate) struct Log {
     pub fold: Fold,
     pub now_ms: u64,
     pub batches: Vec<Vec<EventView>>,
@@ -21,7 +21,7 @@ pub struct Log {
     counter: u64,
 }
 
-pub fn site() -> SiteId {
+pub(crate) fn site() -> SiteId {
     SiteId(Uuid::from_u128(7))
 }
 
@@ -43,7 +43,7 @@ fn candidate(number: u8) -> HostCandidate {
 
 impl Log {
     /// Three hosts, the second of which runs `db`.
-    pub fn new() -> Log {
+    pub(crate) fn new() -> Log {
         let mut log = Log { now_ms: 1_000_000, ..Log::default() };
         log.root(Command::SiteInit {
             site: site(),
@@ -71,21 +71,21 @@ impl Log {
         log
     }
 
-    pub fn hosts(&self) -> Vec<HostId> {
+    pub(crate) fn hosts(&self) -> Vec<HostId> {
         self.fold.state.hosts.iter().map(|(host, _)| *host).collect()
     }
 
-    pub fn vm(&self) -> VmId {
+    pub(crate) fn vm(&self) -> VmId {
         self.fold.state.vm_by_name("db").expect("defined").0
     }
 
-    pub fn report(&mut self, host: HostId) -> ReportId {
+    pub(crate) fn report(&mut self, host: HostId) -> ReportId {
         self.counter += 1;
         let boot = self.fold.state.hosts.get(&host).expect("joined").facts.boot;
         ReportId { host, boot, counter: self.counter }
     }
 
-    pub fn report_vm_up(&mut self) {
+    pub(crate) fn report_vm_up(&mut self) {
         let vm = self.vm();
         let permit = self.fold.state.vms.get(&vm).and_then(|vm| vm.permit).expect("it runs");
         let report = self.report(permit.host);
@@ -93,15 +93,15 @@ impl Log {
         self.execute(Actor::Host(permit.host), Command::ReportVmStatus { report, vm, epoch: permit.epoch, status });
     }
 
-    pub fn root(&mut self, command: Command) {
+    pub(crate) fn root(&mut self, command: Command) {
         self.execute(Actor::Root(FIRST), command);
     }
 
-    pub fn as_leader(&mut self, command: Command) {
+    pub(crate) fn as_leader(&mut self, command: Command) {
         self.execute(Actor::Duty(FIRST), command);
     }
 
-    pub fn execute(&mut self, actor: Actor, command: Command) {
+    pub(crate) fn execute(&mut self, actor: Actor, command: Command) {
         let origin = match actor {
             Actor::Root(host) | Actor::Host(host) | Actor::Duty(host) => host,
             Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::Joiner => FIRST,

@@ -5,13 +5,13 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-pub struct Postgres {
+pub(crate) struct Postgres {
     home: TempDir,
     bin_dir: PathBuf,
 }
 
 impl Postgres {
-    pub fn start() -> Postgres {
+    pub(crate) fn start() -> Postgres {
         let versions = std::fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL is installed; `make setup` does it");
         let bin_dir = versions.flatten().map(|version| version.path().join("bin")).max().expect("a version of it");
         let home = tempfile::Builder::new().prefix("dwh-postgres").tempdir_in("/tmp").expect("a directory");
@@ -30,7 +30,7 @@ impl Postgres {
         server
     }
 
-    pub fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("postgres://postgres@localhost/postgres?host={}", self.home.path().display())
     }
 

@@ -16,15 +16,20 @@ use super::inventory::upgraded;
 use super::log::Log;
 use super::postgres::Postgres;
 
-pub async fn report(database: &Database, kind: ReportKind, to_ms: i64, projects: Option<Vec<ProjectId>>) -> ReportView {
+pub(crate) async fn report(
+    database: &Database,
+    kind: ReportKind,
+    to_ms: i64,
+    projects: Option<Vec<ProjectId>>,
+) -> ReportView {
     database.report(&ReportRequest { kind, from_ms: 0, to_ms, count: 10, projects }, None).await.unwrap()
 }
 
-pub fn cells(report: &ReportView, columns: &[&str]) -> Value {
+pub(crate) fn cells(report: &ReportView, columns: &[&str]) -> Value {
     report.rows.iter().map(|row| columns.iter().map(|it| row[*it].clone()).collect::<Value>()).collect()
 }
 
-pub fn values(report: &ReportView, metric: &str) -> Vec<f64> {
+pub(crate) fn values(report: &ReportView, metric: &str) -> Vec<f64> {
     report.series.iter().filter(|it| it.metric == metric).flat_map(|it| &it.points).map(|it| it.value).collect()
 }
 

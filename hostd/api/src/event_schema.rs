@@ -9,7 +9,7 @@ use crate::vm::VmView;
 
 type Named = Vec<(String, RefOr<Schema>)>;
 
-pub struct EventData;
+pub(crate) struct EventData;
 
 impl PartialSchema for EventData {
     fn schema() -> RefOr<Schema> {
@@ -23,7 +23,7 @@ impl ToSchema for EventData {
     }
 }
 
-pub struct StateData;
+pub(crate) struct StateData;
 
 impl PartialSchema for StateData {
     fn schema() -> RefOr<Schema> {

@@ -39,39 +39,39 @@ pub(crate) struct BlobEntry {
 }
 
 impl BlobReader {
-    pub fn open(repository: &Repository) -> Result<Self> {
+    pub(crate) fn open(repository: &Repository) -> Result<Self> {
         Ok(Self::new(repository, index::load(repository)?.0))
     }
 
-    pub fn new(repository: &Repository, live: IndexedRepository) -> Self {
+    pub(crate) fn new(repository: &Repository, live: IndexedRepository) -> Self {
         Self { repository: repository.clone(), live, fallback: OnceLock::new() }
     }
 
-    pub fn into_index(self) -> IndexedRepository {
+    pub(crate) fn into_index(self) -> IndexedRepository {
         self.live
     }
 
     /// Looks a blob up in the live packs.
-    pub fn locate(&self, blob: BlobKey) -> Option<BlobEntry> {
+    pub(crate) fn locate(&self, blob: BlobKey) -> Option<BlobEntry> {
         locate(&self.live, blob)
     }
 
-    pub fn read(&self, blob: BlobKey) -> Result<Bytes> {
+    pub(crate) fn read(&self, blob: BlobKey) -> Result<Bytes> {
         self.with_fallback(blob, |index| read_bounded(index, blob, |_| read_verified(index, blob)))
     }
 
     /// `buffer` has the size of the chunk.
-    pub fn read_chunk(&self, chunk: &Chunk, buffer: &mut [u8]) -> Result<()> {
+    pub(crate) fn read_chunk(&self, chunk: &Chunk, buffer: &mut [u8]) -> Result<()> {
         self.with_fallback((BlobType::Data, chunk.id), |index| self.read_chunk_from(index, chunk, buffer))
     }
 
     /// Like [`Self::read_chunk`], but without the slow search of the packs that are not live.
-    pub fn read_live_chunk(&self, chunk: &Chunk, buffer: &mut [u8]) -> Result<()> {
+    pub(crate) fn read_live_chunk(&self, chunk: &Chunk, buffer: &mut [u8]) -> Result<()> {
         self.read_chunk_from(&self.live, chunk, buffer)
     }
 
     /// Whether the search of the packs that are not live has failed. This reader does not repeat it.
-    pub fn has_failed_fallback(&self) -> bool {
+    pub(crate) fn has_failed_fallback(&self) -> bool {
         self.fallback.get().is_some_and(Result::is_err)
     }
 

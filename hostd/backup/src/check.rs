@@ -36,18 +36,18 @@ struct GroupSummary {
 }
 
 impl Checker {
-    pub fn open(repository: &Repository) -> Result<Self> {
+    pub(crate) fn open(repository: &Repository) -> Result<Self> {
         let (lost, missing, packs, groups) = Default::default();
         Ok(Self { reader: BlobReader::open(repository)?, lost, missing, packs, groups })
     }
 
     /// Checks the backup with the given root tree.
-    pub fn check(&mut self, root: Id) -> Result<BackupTree> {
+    pub(crate) fn check(&mut self, root: Id) -> Result<BackupTree> {
         self.check_tree(BackupTree::read(&self.reader, root)?)
     }
 
     /// Returns the damage of each backup, or that it has a newer format. Fails on any other error.
-    pub fn check_each(&mut self, roots: &[Id]) -> Result<Vec<Option<Error>>> {
+    pub(crate) fn check_each(&mut self, roots: &[Id]) -> Result<Vec<Option<Error>>> {
         let is_finding = |error: &Error| error.is_damage() || error.is_newer_format;
         let mut findings = Vec::new();
         for roots in roots.chunks(BATCH_BACKUPS) {

@@ -16,19 +16,19 @@ const TAG_BYTES: usize = 16;
 pub(crate) struct Cipher(Key);
 
 impl Cipher {
-    pub fn new(key: &MasterKey) -> Result<Self> {
+    pub(crate) fn new(key: &MasterKey) -> Result<Self> {
         let bytes = [&key.encrypt[..], &key.mac.k, &key.mac.r].concat();
         Key::from_exact_iter(bytes).map(Self).ok_or_else(|| Error::damaged("the master key has a wrong length"))
     }
 
     /// A cipher that accepts no ciphertext of this one, or of one for another purpose.
-    pub fn derive(&self, purpose: &str) -> Self {
+    pub(crate) fn derive(&self, purpose: &str) -> Self {
         let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, &self.0), purpose.as_bytes());
         Self(key.as_ref().iter().copied().collect())
     }
 
     /// Encrypts the concatenation of `pieces`.
-    pub fn encrypt(&self, pieces: &[&[u8]]) -> Result<Bytes> {
+    pub(crate) fn encrypt(&self, pieces: &[&[u8]]) -> Result<Bytes> {
         let mut nonce = [0; NONCE_BYTES];
         SystemRandom::new().fill(&mut nonce).map_err(|_| Error::other("failed to generate a nonce"))?;
         let mut message = [&[&nonce[..]], pieces, &[&[0; TAG_BYTES][..]]].concat().concat();
@@ -41,7 +41,7 @@ impl Cipher {
     }
 
     /// Works in place unless `message` is shared.
-    pub fn decrypt(&self, message: Bytes) -> Result<Bytes> {
+    pub(crate) fn decrypt(&self, message: Bytes) -> Result<Bytes> {
         let failed = || Error::damaged("decryption failed");
         let mut message = Vec::from(message);
         let (nonce, rest) = message.split_first_chunk_mut::<NONCE_BYTES>().ok_or_else(failed)?;

@@ -29,7 +29,7 @@ pub(crate) struct Error {
 }
 
 impl Error {
-    pub fn new(kind: FailureKind, cause: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: FailureKind, cause: impl Into<String>) -> Self {
         let next_step = match kind {
             FailureKind::Unreachable => "check that the storage is mounted or reachable, and retry",
             FailureKind::WrongKey => {
@@ -56,74 +56,74 @@ impl Error {
         }
     }
 
-    pub fn damaged(cause: impl Into<String>) -> Self {
+    pub(crate) fn damaged(cause: impl Into<String>) -> Self {
         Self::new(FailureKind::Damaged, cause)
     }
 
-    pub fn unreachable(cause: impl Into<String>) -> Self {
+    pub(crate) fn unreachable(cause: impl Into<String>) -> Self {
         Self::new(FailureKind::Unreachable, cause)
     }
 
-    pub fn other(cause: impl Into<String>) -> Self {
+    pub(crate) fn other(cause: impl Into<String>) -> Self {
         Self::new(FailureKind::Other, cause)
     }
 
-    pub fn invalid(cause: impl Into<String>) -> Self {
+    pub(crate) fn invalid(cause: impl Into<String>) -> Self {
         Self::other(cause).next_step("correct the request")
     }
 
-    pub fn missing_file(name: &str) -> Self {
+    pub(crate) fn missing_file(name: &str) -> Self {
         Self { is_missing_file: true, ..Self::damaged(format!("{name} is missing")) }
     }
 
-    pub fn eio(cause: String) -> Self {
+    pub(crate) fn eio(cause: String) -> Self {
         Self { is_eio: true, ..Self::unreachable(cause) }
     }
 
-    pub fn into_damage(self) -> Self {
+    pub(crate) fn into_damage(self) -> Self {
         Self { is_eio: self.is_eio, ..Self::damaged(self.cause) }
     }
 
-    pub fn newer_format(cause: String) -> Self {
+    pub(crate) fn newer_format(cause: String) -> Self {
         Self { is_newer_format: true, ..Self::other(cause).next_step("upgrade Quorate on this host") }
     }
 
-    pub fn no_repository() -> Self {
+    pub(crate) fn no_repository() -> Self {
         Self::unreachable("the location has no repository (its config file does not exist)")
             .next_step("check the location, and that the storage is mounted")
     }
 
-    pub fn next_step(self, next_step: &'static str) -> Self {
+    pub(crate) fn next_step(self, next_step: &'static str) -> Self {
         Self { next_step, ..self }
     }
 
-    pub fn into_unsupported(self) -> Self {
+    pub(crate) fn into_unsupported(self) -> Self {
         Self { is_unsupported: true, ..self }
     }
 
-    pub fn denied_if(self, is_denied: bool) -> Self {
+    pub(crate) fn denied_if(self, is_denied: bool) -> Self {
         Self { is_denied, ..self }
     }
 
-    pub fn in_pack(self, pack: Option<Id>) -> Self {
+    pub(crate) fn in_pack(self, pack: Option<Id>) -> Self {
         Self { pack: pack.filter(|_| self.is_damage()), ..self }
     }
 
-    pub fn context(self, context: impl std::fmt::Display) -> Self {
+    pub(crate) fn context(self, context: impl std::fmt::Display) -> Self {
         Self { cause: format!("{context}: {}", self.cause), ..self }
     }
 
-    pub fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         self.kind == FailureKind::Damaged
     }
 
     /// Finds an error of this crate that a library has wrapped.
-    pub fn find_in(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
+    pub(crate) fn find_in(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
         std::iter::successors(Some(error), |error| error.source()).find_map(|error| error.downcast_ref()).cloned()
     }
 
     /// Converts an error of `rustic_core`. An error that did not come from a store gets the given kind.
-    pub fn from_library(error: &RusticError, kind: FailureKind) -> Self {
+    pub(crate) fn from_library(error: &RusticError, kind: FailureKind) -> Self {
         Self::find_in(error).unwrap_or_else(|| {
             let text = error.display_log();
             let summary = text.trim_start_matches("Error: ").split(" (kind: ").next().unwrap_or_default();
@@ -131,11 +131,11 @@ impl Error {
         })
     }
 
-    pub fn into_failure(self, operation: &str) -> Failure {
+    pub(crate) fn into_failure(self, operation: &str) -> Failure {
         Self::failure(self.kind, &format!("{operation}: {}; {}", self.cause, self.next_step))
     }
 
-    pub fn failure(kind: FailureKind, message: &str) -> Failure {
+    pub(crate) fn failure(kind: FailureKind, message: &str) -> Failure {
         // Names from a repository or a server may contain line breaks and terminal escapes.
         Failure { kind, message: message.replace(char::is_control, " ") }
     }

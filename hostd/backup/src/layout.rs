@@ -57,11 +57,11 @@ pub(crate) struct ManifestFile {
 }
 
 impl ManifestFile {
-    pub fn new(manifest: Manifest, parts: BTreeMap<String, u64>) -> Self {
+    pub(crate) fn new(manifest: Manifest, parts: BTreeMap<String, u64>) -> Self {
         Self { format: FORMAT_VERSION, manifest, parts }
     }
 
-    pub fn encode(&self) -> Result<Vec<u8>> {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>> {
         match serde_json::to_vec_pretty(self) {
             Ok(json) if json.len() as u64 <= MAX_MANIFEST_BYTES => Ok(json),
             Ok(_) => Err(Error::invalid(format!("the manifest is larger than {MAX_MANIFEST_BYTES} bytes"))),
@@ -69,7 +69,7 @@ impl ManifestFile {
         }
     }
 
-    pub fn decode(json: &[u8]) -> Result<Self> {
+    pub(crate) fn decode(json: &[u8]) -> Result<Self> {
         #[derive(Deserialize)]
         struct Version {
             format: u64,

@@ -27,12 +27,12 @@ pub(crate) struct ProgressReporter {
 }
 
 impl ProgressReporter {
-    pub fn new(environment: Arc<dyn Environment>, store: Arc<dyn Store>) -> Self {
+    pub(crate) fn new(environment: Arc<dyn Environment>, store: Arc<dyn Store>) -> Self {
         Self { environment, store, figures: Arc::default() }
     }
 
     /// For a second repository of the same request.
-    pub fn with_store(&self, store: Arc<dyn Store>) -> Self {
+    pub(crate) fn with_store(&self, store: Arc<dyn Store>) -> Self {
         Self { environment: self.environment.clone(), store, figures: self.figures.clone() }
     }
 

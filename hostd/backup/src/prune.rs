@@ -31,7 +31,7 @@ pub(crate) struct Periods {
 }
 
 impl Periods {
-    pub const DEFAULT: Self = Self {
+    pub(crate) const DEFAULT: Self = Self {
         keep_delete: KEEP_DELETE,
         keep_pack: SignedDuration::from_hours(23),
         planning_margin: SignedDuration::from_mins(10),

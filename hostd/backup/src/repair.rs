@@ -47,14 +47,14 @@ pub(crate) fn find_spare_packs(repository: &Repository, mut visit_live: impl FnM
 
 impl SparePacks {
     /// Keeps only the packs that have one of the blobs.
-    pub fn retain_with(&mut self, blobs: &HashSet<BlobKey>) {
+    pub(crate) fn retain_with(&mut self, blobs: &HashSet<BlobKey>) {
         for packs in [&mut self.marked, &mut self.unindexed] {
             packs.retain(|pack| pack.blobs.iter().any(|blob| blobs.contains(&key(blob))));
         }
     }
 
     /// Makes the packs live. Of a damaged pack, only the intact blobs that are in `needed` are copied to a new pack.
-    pub fn recover(self, repository: &Repository, needed: &HashSet<BlobKey>) -> Result<()> {
+    pub(crate) fn recover(self, repository: &Repository, needed: &HashSet<BlobKey>) -> Result<()> {
         let mut packs = self.marked;
         for pack in self.unindexed {
             match inspect(repository, &pack)? {
@@ -158,7 +158,11 @@ pub(crate) fn find_incomplete_packs(repository: &Repository, ids: &HashSet<Id>) 
 impl PackDamage {
     /// Copies intact blobs to a new pack, and returns its index entry. Without the copy, one flipped bit would take all
     /// blobs of a pack out of the index.
-    pub fn salvage(&self, repository: &Repository, wanted: impl Fn(BlobKey) -> bool) -> Result<Option<IndexPack>> {
+    pub(crate) fn salvage(
+        &self,
+        repository: &Repository,
+        wanted: impl Fn(BlobKey) -> bool,
+    ) -> Result<Option<IndexPack>> {
         let (mut blobs, mut content, mut header) = (Vec::new(), Vec::new(), Vec::new());
         for (mut blob, stored) in self.intact.iter().filter(|(blob, _)| wanted(key(blob))).cloned() {
             blob.location.offset = u32::try_from(content.len()).map_err(|_| Error::damaged(&self.problem))?;

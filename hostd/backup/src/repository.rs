@@ -27,7 +27,7 @@ pub(crate) struct Repository {
 }
 
 impl Repository {
-    pub fn create(store: Arc<dyn Store>, key: &Secret) -> Result<()> {
+    pub(crate) fn create(store: Arc<dyn Store>, key: &Secret) -> Result<()> {
         if key.0.is_empty() {
             return Err(Error::invalid("the key is empty"));
         }
@@ -49,7 +49,7 @@ impl Repository {
         Ok(())
     }
 
-    pub fn open(store: Arc<dyn Store>, key: &Secret, cache: Option<&Path>) -> Result<Self> {
+    pub(crate) fn open(store: Arc<dyn Store>, key: &Secret, cache: Option<&Path>) -> Result<Self> {
         const RESTORE_FILE: &str = "restore the file from a copy of the repository";
         let config = store.read(FileType::Config, &Id::default())?;
         let mut backend = Backend::new(store.clone(), None)
@@ -78,34 +78,34 @@ impl Repository {
         Ok(Self { store, master_key: opened.key(), cipher, cache, config })
     }
 
-    pub fn without_cache(&self) -> Self {
+    pub(crate) fn without_cache(&self) -> Self {
         Self { cache: None, ..self.clone() }
     }
 
     /// For judging the repository's own files: each is read from the store, but a tree pack once and not tree by tree.
-    pub fn with_fresh_cache(&self) -> Self {
+    pub(crate) fn with_fresh_cache(&self) -> Self {
         Self { cache: self.cache.as_ref().map(Cache::fresh), ..self.clone() }
     }
 
     /// A view of all the repository's files, which the caller may narrow before passing it to [`Self::view`].
-    pub fn backend(&self) -> Backend {
+    pub(crate) fn backend(&self) -> Backend {
         let backend = Backend::new(self.store.clone(), self.cache.clone());
         backend.with_file(FileType::Config, Id::default(), self.config.clone())
     }
 
-    pub fn view(&self, backend: impl Into<Arc<Backend>>) -> Result<OpenedRepository> {
+    pub(crate) fn view(&self, backend: impl Into<Arc<Backend>>) -> Result<OpenedRepository> {
         Ok(library::attach(backend.into())?.open(&Credentials::Masterkey(self.master_key.clone()))?)
     }
 
     /// The sorted ids of all files of a type.
-    pub fn list(&self, kind: FileType) -> Result<Vec<Id>> {
+    pub(crate) fn list(&self, kind: FileType) -> Result<Vec<Id>> {
         let mut ids: Vec<Id> = self.backend().list_files(kind)?.into_iter().map(|(id, _)| id).collect();
         ids.sort_unstable();
         Ok(ids)
     }
 
     /// Whether a file's content differs from its id. A file that is merely in an unknown format is not corrupt.
-    pub fn is_corrupt(&self, kind: FileType, id: &Id) -> Result<bool> {
+    pub(crate) fn is_corrupt(&self, kind: FileType, id: &Id) -> Result<bool> {
         let result = split_damage(self.without_cache().backend().read_file(kind, id))?;
         Ok(result.is_err_and(|error| !error.is_missing_file))
     }

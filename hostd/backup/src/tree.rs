@@ -52,11 +52,11 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.offset + self.size_bytes
     }
 
-    pub fn is_zero(&self) -> bool {
+    pub(crate) fn is_zero(&self) -> bool {
         static WHOLE_CHUNK: LazyLock<Id> = LazyLock::new(|| checksum(&vec![0; CHUNK_BYTES as usize]));
         match self.size_bytes {
             CHUNK_BYTES => self.id == *WHOLE_CHUNK,
@@ -64,7 +64,7 @@ impl Chunk {
         }
     }
 
-    pub fn check_size(&self, stored_bytes: u64) -> Result<()> {
+    pub(crate) fn check_size(&self, stored_bytes: u64) -> Result<()> {
         if stored_bytes == self.size_bytes {
             return Ok(());
         }
@@ -74,7 +74,7 @@ impl Chunk {
 }
 
 impl BackupTree {
-    pub fn read(reader: &BlobReader, root: Id) -> Result<Self> {
+    pub(crate) fn read(reader: &BlobReader, root: Id) -> Result<Self> {
         let nodes = read_directory(reader, root)?;
         let ManifestFile { manifest, parts, .. } = read_manifest(reader, find(&nodes, layout::MANIFEST)?)?;
         let disks_tree = subtree(find(&nodes, layout::DISKS)?)?;
@@ -90,11 +90,11 @@ impl BackupTree {
         Ok(Self { manifest, disks, metadata_blobs })
     }
 
-    pub fn disk(&self, id: &str) -> Option<&DiskTree> {
+    pub(crate) fn disk(&self, id: &str) -> Option<&DiskTree> {
         self.disks.iter().find(|tree| tree.disk.id == id)
     }
 
-    pub fn require_disk(&self, id: &str) -> Result<&DiskTree> {
+    pub(crate) fn require_disk(&self, id: &str) -> Result<&DiskTree> {
         self.disk(id).ok_or_else(|| {
             Error::new(FailureKind::NotFound, "the backup has no such disk")
                 .next_step("show the backup to see its disks")
@@ -104,7 +104,7 @@ impl BackupTree {
 
 impl DiskTree {
     /// The chunks with data other than zeros, in ascending order. They take 48 MiB of memory per TiB of data.
-    pub fn data_chunks(&self, reader: &BlobReader) -> Result<Vec<Chunk>> {
+    pub(crate) fn data_chunks(&self, reader: &BlobReader) -> Result<Vec<Chunk>> {
         let mut chunks = Vec::new();
         for part in self.parts(reader)? {
             chunks.extend(part?.chunks.into_iter().filter(|chunk| !chunk.is_zero()));
@@ -113,14 +113,14 @@ impl DiskTree {
     }
 
     /// In ascending order.
-    pub fn groups(&self, reader: &BlobReader) -> Result<Vec<Group>> {
+    pub(crate) fn groups(&self, reader: &BlobReader) -> Result<Vec<Group>> {
         let disk_bytes = self.disk.size_bytes;
         let nodes = read_directory(reader, self.tree)?;
         let group = |node| Ok(Group { number: number(node, layout::group_name)?, disk_bytes, tree: subtree(node)? });
         nodes.iter().map(group).collect()
     }
 
-    pub fn check_part_count(&self, found: u64) -> Result<()> {
+    pub(crate) fn check_part_count(&self, found: u64) -> Result<()> {
         if found == self.part_count {
             return Ok(());
         }
@@ -128,7 +128,10 @@ impl DiskTree {
     }
 
     /// All parts in ascending order, read one group at a time. The last item is an error if the count is wrong.
-    pub fn parts<'a>(&'a self, reader: &'a BlobReader) -> Result<impl Iterator<Item = Result<Part>> + Send + 'a> {
+    pub(crate) fn parts<'a>(
+        &'a self,
+        reader: &'a BlobReader,
+    ) -> Result<impl Iterator<Item = Result<Part>> + Send + 'a> {
         let mut groups = self.groups(reader)?.into_iter();
         let mut pending = Vec::new().into_iter();
         let mut count = Some(0);
@@ -149,13 +152,13 @@ impl DiskTree {
 }
 
 impl Group {
-    pub fn range(&self) -> Range<u64> {
+    pub(crate) fn range(&self) -> Range<u64> {
         let offset = |group: u32| layout::part_offset(group * PARTS_PER_GROUP).min(self.disk_bytes);
         offset(self.number)..offset(self.number + 1)
     }
 
     /// In ascending order.
-    pub fn parts(&self, reader: &BlobReader) -> Result<Vec<Part>> {
+    pub(crate) fn parts(&self, reader: &BlobReader) -> Result<Vec<Part>> {
         read_directory(reader, self.tree)?.iter().map(|node| self.part(node)).collect()
     }
 

@@ -16,11 +16,11 @@ use statemachine::SiteId;
 use statemachine::state::Fingerprint;
 
 /// The message of a failed pin. A connection error is searched for it to distinguish that from a network failure.
-pub const OTHER_AUTHORITY: &str = "the server is not of the site that the token names";
+pub(crate) const OTHER_AUTHORITY: &str = "the server is not of the site that the token names";
 
 /// Whether a certificate's validity period is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ValidityCheck {
+pub(crate) enum ValidityCheck {
     /// Required before a token is sent. A joining host has no log, so it cannot know that the server was removed from
     /// the site; certificate expiry is its only protection.
     Kept,
@@ -30,7 +30,7 @@ pub enum ValidityCheck {
 
 /// A client that talks to hosts of `site` only, whatever address they have.
 #[expect(deprecated, reason = "ring is our only cryptography backend")]
-pub fn client_config(
+pub(crate) fn client_config(
     site: SiteId,
     authority: Fingerprint,
     validity_check: ValidityCheck,

@@ -9,9 +9,9 @@ use rustix::fs::{OFlags, fcntl_setfl};
 
 use crate::{PathContext, Result};
 
-pub const BLOCK: usize = 4096;
+pub(crate) const BLOCK: usize = 4096;
 
-pub struct DirectFile {
+pub(crate) struct DirectFile {
     file: File,
     path: PathBuf,
     /// False if the file system does not support `O_DIRECT`. Such file systems are local to one host.
@@ -19,17 +19,17 @@ pub struct DirectFile {
 }
 
 impl DirectFile {
-    pub fn open(path: &Path, write: bool) -> Result<DirectFile> {
+    pub(crate) fn open(path: &Path, write: bool) -> Result<DirectFile> {
         let file = File::options().read(true).write(write).open(path).at("open", path)?;
         Ok(DirectFile { is_direct: fcntl_setfl(&file, OFlags::DIRECT).is_ok(), file, path: path.to_owned() })
     }
 
-    pub fn bytes(&self) -> Result<u64> {
+    pub(crate) fn bytes(&self) -> Result<u64> {
         (&self.file).seek(SeekFrom::End(0)).at("measure", &self.path)
     }
 
     /// Bytes past the end of the file read as zeros.
-    pub fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
+    pub(crate) fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
         let skip = offset as usize % BLOCK;
         let mut allocation = Vec::new();
         let buffer = aligned(&mut allocation, skip + len);
@@ -48,7 +48,7 @@ impl DirectFile {
     }
 
     /// Like [`DirectFile::read`], but without a copy if the range and the buffer are aligned.
-    pub fn read_into(&self, offset: u64, buffer: &mut [u8]) -> Result {
+    pub(crate) fn read_into(&self, offset: u64, buffer: &mut [u8]) -> Result {
         if !is_aligned(offset, buffer) || self.file.read_exact_at(buffer, offset).is_err() {
             buffer.copy_from_slice(&self.read(offset, buffer.len())?);
         }
@@ -56,12 +56,12 @@ impl DirectFile {
     }
 
     /// For data that [`is_aligned`]. The caller syncs.
-    pub fn write_aligned(&self, offset: u64, data: &[u8]) -> Result {
+    pub(crate) fn write_aligned(&self, offset: u64, data: &[u8]) -> Result {
         self.file.write_all_at(data, offset).at("write", &self.path)
     }
 
     /// Writes whole blocks, padding the last with zeros, and syncs them.
-    pub fn write(&self, offset: u64, bytes: &[u8]) -> Result {
+    pub(crate) fn write(&self, offset: u64, bytes: &[u8]) -> Result {
         let mut allocation = Vec::new();
         let buffer = aligned(&mut allocation, bytes.len());
         buffer[..bytes.len()].copy_from_slice(bytes);
@@ -69,11 +69,11 @@ impl DirectFile {
     }
 }
 
-pub fn is_aligned(offset: u64, data: &[u8]) -> bool {
+pub(crate) fn is_aligned(offset: u64, data: &[u8]) -> bool {
     (offset as usize | data.len() | data.as_ptr().addr()).is_multiple_of(BLOCK)
 }
 
-pub fn aligned(allocation: &mut Vec<u8>, len: usize) -> &mut [u8] {
+pub(crate) fn aligned(allocation: &mut Vec<u8>, len: usize) -> &mut [u8] {
     let len = len.next_multiple_of(BLOCK);
     *allocation = vec![0; len + BLOCK];
     let start = allocation.as_ptr().align_offset(BLOCK);
@@ -90,6 +90,6 @@ pub(crate) fn truncate(path: &Path, bytes: u64) -> Result {
 }
 
 /// Calls `fsync` on a file, device or directory.
-pub fn sync(path: &Path) -> Result {
+pub(crate) fn sync(path: &Path) -> Result {
     File::open(path).and_then(|file| file.sync_all()).at("sync", path)
 }

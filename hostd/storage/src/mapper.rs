@@ -20,7 +20,7 @@ const SECTOR: u64 = 512;
 
 /// The devices of one domain on this host.
 #[derive(Debug)]
-pub struct Mapper {
+pub(crate) struct Mapper {
     system: System,
     prefix: String,
     /// When each device was last requested.
@@ -28,7 +28,7 @@ pub struct Mapper {
 }
 
 /// Formats a table for `dmsetup create`.
-pub fn table(pieces: &[Piece<'_>]) -> String {
+pub(crate) fn table(pieces: &[Piece<'_>]) -> String {
     let line = |it: &Piece<'_>| {
         format!("{} {} linear {} {}\n", it.at / SECTOR, it.bytes / SECTOR, it.device.display(), it.offset / SECTOR)
     };
@@ -40,7 +40,7 @@ fn total_bytes(pieces: &[Piece<'_>]) -> u64 {
 }
 
 impl Mapper {
-    pub fn of(domain: DomainId) -> Mapper {
+    pub(crate) fn of(domain: DomainId) -> Mapper {
         Mapper {
             system: System::host(),
             prefix: format!("quorate_{}_", domain.0.simple()),
@@ -76,7 +76,7 @@ impl Mapper {
 
     /// Creates or extends the device. Never shrinks it: the caller's state may lack extents that the guest already
     /// uses.
-    pub fn map(&mut self, id: VolumeId, pieces: &[Piece<'_>]) -> Result<PathBuf> {
+    pub(crate) fn map(&mut self, id: VolumeId, pieces: &[Piece<'_>]) -> Result<PathBuf> {
         self.last_requested.insert(id, Instant::now());
         let (name, find) = (format!("{}{id}", self.prefix), || self.devices().find(|(it, ..)| *it == id));
         let found = find();
@@ -92,7 +92,7 @@ impl Mapper {
 
     /// Reloads the tables that point at other devices than `pieces` returns for a volume and its present size, as when
     /// multipathd has claimed a LUN since. Returns their number.
-    pub fn retarget<'a>(&self, pieces: impl Fn(VolumeId, u64) -> Option<Vec<Piece<'a>>>) -> Result<usize> {
+    pub(crate) fn retarget<'a>(&self, pieces: impl Fn(VolumeId, u64) -> Option<Vec<Piece<'a>>>) -> Result<usize> {
         let stale = self.devices().filter_map(|(id, device)| {
             // The caller's state may lack extents that a guest already uses.
             let pieces = pieces(id, device.bytes()).filter(|it| !it.is_empty() && total_bytes(it) == device.bytes())?;
@@ -107,7 +107,7 @@ impl Mapper {
 
     /// Disconnects a device whose extents are about to be reallocated. Processes that have it open get I/O errors, and
     /// it is removed when they close it.
-    pub fn cut_off(&mut self, id: VolumeId) -> Result {
+    pub(crate) fn cut_off(&mut self, id: VolumeId) -> Result {
         let (name, dead) = (format!("{}{id}", self.prefix), format!("quorate_deleted_{}", uuid::Uuid::new_v4()));
         let steps = [["wipe_table", "--nolockfs", &name], ["rename", &name, &dead], ["remove", "--deferred", &dead]];
         self.unmap(id).or_else(|_| steps.iter().try_for_each(|arguments| self.run(arguments, "")))
@@ -123,7 +123,7 @@ impl Mapper {
     }
 
     /// Removes the devices that were not requested for `idle` and are not `kept`.
-    pub fn tidy(&mut self, idle: Duration, kept: &dyn Fn(VolumeId) -> bool) {
+    pub(crate) fn tidy(&mut self, idle: Duration, kept: &dyn Fn(VolumeId) -> bool) {
         for id in self.devices().map(|(id, ..)| id).filter(|id| !kept(*id)).collect::<Vec<_>>() {
             if self.last_requested.entry(id).or_insert_with(Instant::now).elapsed() >= idle && self.unmap(id).is_err() {
                 self.last_requested.insert(id, Instant::now());

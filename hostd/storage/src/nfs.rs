@@ -35,7 +35,7 @@ fn is_mounted(point: &Path) -> Result<bool> {
     Ok(String::from_utf8_lossy(&fs::read(list).at("read", list)?).contains(&name))
 }
 
-pub fn mount(export: &str, version: Option<&str>, mounts: &Path, access: Access) -> Result<PathBuf> {
+pub(crate) fn mount(export: &str, version: Option<&str>, mounts: &Path, access: Access) -> Result<PathBuf> {
     let point = mount_point(export, version, mounts, access);
     // Root squashing keeps supplementary groups unless the server uses `manage-gids`, and all our files are
     // group-accessible.
@@ -60,7 +60,7 @@ fn run_mount(export: &str, version: Option<&str>, point: &Path, mode: &str) -> R
     MOUNT.run(&[export, &point.to_string_lossy(), "-n", "-o", &format!("{mode},{OPTIONS}{version}")]).map(drop)
 }
 
-pub fn unmount(export: &str, version: Option<&str>, mounts: &Path, access: Access) -> Result {
+pub(crate) fn unmount(export: &str, version: Option<&str>, mounts: &Path, access: Access) -> Result {
     let point = mount_point(export, version, mounts, access);
     if is_mounted(&point)? {
         UNMOUNT.run(&[&point.to_string_lossy(), "-n", "-l"])?;
@@ -69,7 +69,7 @@ pub fn unmount(export: &str, version: Option<&str>, mounts: &Path, access: Acces
 }
 
 /// Runs `work`, and retries it as oVirt's user if root is denied. Changes only this thread's fsuid and fsgid.
-pub fn or_as_ovirt(work: impl Fn() -> Result) -> Result {
+pub(crate) fn or_as_ovirt(work: impl Fn() -> Result) -> Result {
     match work() {
         Err(error) if error.is(ErrorKind::PermissionDenied) => {
             let own = capabilities(None).at("read", Path::new("this thread's capabilities"))?;

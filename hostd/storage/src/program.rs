@@ -15,13 +15,13 @@ use crate::{Error, Result};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy)]
-pub struct Program {
+pub(crate) struct Program {
     pub name: &'static str,
     pub package: distro::Package,
 }
 
 impl Program {
-    pub fn command(self) -> Command {
+    pub(crate) fn command(self) -> Command {
         let mut command = Command::new(self.name);
         command.env_clear().env("PATH", SYSTEM_PATH).env("LC_ALL", "C");
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -37,15 +37,15 @@ impl Program {
     }
 
     /// Runs the command and returns its stdout.
-    pub fn run(self, arguments: &[&str]) -> Result<String> {
+    pub(crate) fn run(self, arguments: &[&str]) -> Result<String> {
         self.finish(self.command().args(arguments))
     }
 
-    pub fn finish(self, command: &mut Command) -> Result<String> {
+    pub(crate) fn finish(self, command: &mut Command) -> Result<String> {
         self.finish_with_timeout(command, DEFAULT_TIMEOUT)
     }
 
-    pub fn finish_with_timeout(self, command: &mut Command, timeout: Duration) -> Result<String> {
+    pub(crate) fn finish_with_timeout(self, command: &mut Command, timeout: Duration) -> Result<String> {
         let started = Instant::now();
         self.watch(command, &|_| match started.elapsed() < timeout {
             true => Ok(()),
@@ -55,7 +55,7 @@ impl Program {
 
     /// Runs `command` and passes its output so far to `on_output` at least ten times a second. An error from
     /// `on_output` kills the process. The process has exited when this returns.
-    pub fn watch(self, command: &mut Command, on_output: &dyn Fn(&[u8]) -> Result) -> Result<String> {
+    pub(crate) fn watch(self, command: &mut Command, on_output: &dyn Fn(&[u8]) -> Result) -> Result<String> {
         let Output { status, stdout, stderr } = program::run(command, on_output).map_err(|error| match error {
             RunError::Spawn(error) if error.kind() == io::ErrorKind::NotFound => {
                 Error::NotInstalled { program: self.name, package: self.package.name(distro::Family::current()) }
@@ -77,7 +77,7 @@ impl Program {
         }
     }
 
-    pub fn failed(self, message: impl ToString) -> Error {
+    pub(crate) fn failed(self, message: impl ToString) -> Error {
         Error::Program { program: self.name, words: message.to_string() }
     }
 }

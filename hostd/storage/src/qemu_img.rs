@@ -31,16 +31,16 @@ const QEMU_IO: Program = Program { name: "qemu-io", package: distro::Package::Qe
 const MEMORY_MAX: u64 = 4 << 30;
 
 /// Progress callback, from 0 to 1. An error aborts the operation.
-pub type ProgressCallback<'a> = &'a dyn Fn(f64) -> Result;
+pub(crate) type ProgressCallback<'a> = &'a dyn Fn(f64) -> Result;
 
 /// An image with its backing chain.
 #[derive(Debug, Clone)]
-pub struct Node {
+pub(crate) struct Node {
     options: Value,
     files: Vec<PathBuf>,
 }
 
-pub fn driver(format: DiskFormat) -> &'static str {
+pub(crate) fn driver(format: DiskFormat) -> &'static str {
     match format {
         DiskFormat::Raw => "raw",
         DiskFormat::Qcow2 => "qcow2",
@@ -54,7 +54,7 @@ fn is_device(path: &Path) -> bool {
 impl Node {
     /// Disables QEMU's locks, which would block a merge into an image that a guest reads. The log decides which host
     /// writes.
-    pub fn single(path: &Path, driver: &str) -> Node {
+    pub(crate) fn single(path: &Path, driver: &str) -> Node {
         let file = json!({ "driver": if is_device(path) { "host_device" } else { "file" }, "filename": path.to_string_lossy(), "locking": "off" });
         let mut options = json!({ "driver": driver, "file": file });
         if ["qcow2", "vmdk"].contains(&driver) {
@@ -63,7 +63,7 @@ impl Node {
         Node { options, files: vec![path.to_owned()] }
     }
 
-    pub fn chain(layers: &[Layer]) -> Node {
+    pub(crate) fn chain(layers: &[Layer]) -> Node {
         let single = |layer: &Layer| Node::single(&layer.path, driver(layer.format)).options;
         let options = layers.iter().rev().map(single).reduce(|under, mut above| {
             above["backing"] = under;
@@ -73,18 +73,18 @@ impl Node {
     }
 
     /// The first `bytes` of a file or device, as raw data.
-    pub fn start_of(path: &Path, bytes: u64) -> Node {
+    pub(crate) fn start_of(path: &Path, bytes: u64) -> Node {
         let mut node = Node::single(path, "raw");
         node.options["size"] = bytes.next_multiple_of(512).into();
         node
     }
 
     /// Sets an option of the second layer of a chain.
-    pub fn set_parent_option(&mut self, name: &str, value: Value) {
+    pub(crate) fn set_parent_option(&mut self, name: &str, value: Value) {
         self.options["backing"][name] = value;
     }
 
-    pub fn files(&self) -> &[PathBuf] {
+    pub(crate) fn files(&self) -> &[PathBuf] {
         &self.files
     }
 
@@ -152,7 +152,7 @@ fn query<T: DeserializeOwned>(arguments: &[&str], node: &Node, watch: ProgressCa
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Info {
+pub(crate) struct Info {
     pub virtual_size: u64,
     pub backing_filename: Option<String>,
     #[serde(default)]
@@ -161,13 +161,13 @@ pub struct Info {
 
 impl Info {
     /// A delta VMDK need not name the file of its parent, but has that parent's content id.
-    pub fn has_parent(&self) -> bool {
+    pub(crate) fn has_parent(&self) -> bool {
         let parent_id = self.format_specific["data"]["parent-cid"].as_u64();
         self.backing_filename.is_some() || parent_id.is_some_and(|id| id != 0 && id != u64::from(u32::MAX))
     }
 }
 
-pub fn info(node: &Node, watch: ProgressCallback<'_>) -> Result<Info> {
+pub(crate) fn info(node: &Node, watch: ProgressCallback<'_>) -> Result<Info> {
     // `qemu-img info` opens only the top layer, and rejects options for the others.
     let mut top = node.clone();
     top.options.get_mut("backing").map(Value::take);
@@ -175,7 +175,7 @@ pub fn info(node: &Node, watch: ProgressCallback<'_>) -> Result<Info> {
 }
 
 /// The size of a qcow2 image with this content.
-pub fn measure(node: &Node, watch: ProgressCallback<'_>) -> Result<u64> {
+pub(crate) fn measure(node: &Node, watch: ProgressCallback<'_>) -> Result<u64> {
     #[derive(Deserialize)]
     struct MeasureOutput {
         required: u64,
@@ -184,7 +184,7 @@ pub fn measure(node: &Node, watch: ProgressCallback<'_>) -> Result<u64> {
 }
 
 /// Where the last used cluster of a qcow2 image ends. `None` if the image has any error or leak.
-pub fn checked_end(node: &Node, watch: ProgressCallback<'_>) -> Result<Option<u64>> {
+pub(crate) fn checked_end(node: &Node, watch: ProgressCallback<'_>) -> Result<Option<u64>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "kebab-case")]
     struct CheckOutput {
@@ -198,7 +198,7 @@ pub fn checked_end(node: &Node, watch: ProgressCallback<'_>) -> Result<Option<u6
 
 /// A range of guest-visible data, from `qemu-img map`.
 #[derive(Debug, Clone, Copy, Deserialize)]
-pub struct MappedRange {
+pub(crate) struct MappedRange {
     pub start: u64,
     pub length: u64,
     /// The index of the layer that provides the range.
@@ -212,7 +212,7 @@ pub struct MappedRange {
     pub offset: Option<u64>,
 }
 
-pub fn map(node: &Node, start: u64, length: u64, watch: ProgressCallback<'_>) -> Result<Vec<MappedRange>> {
+pub(crate) fn map(node: &Node, start: u64, length: u64, watch: ProgressCallback<'_>) -> Result<Vec<MappedRange>> {
     query(&["map", "--start-offset", &start.to_string(), "--max-length", &length.to_string()], node, watch)
 }
 
@@ -221,7 +221,12 @@ fn backing_arguments(parent: (VolumeId, DiskFormat)) -> [String; 5] {
 }
 
 /// Creates an empty qcow2 image in an existing file or device.
-pub fn create(path: &Path, bytes: u64, parent: Option<(VolumeId, DiskFormat)>, watch: ProgressCallback<'_>) -> Result {
+pub(crate) fn create(
+    path: &Path,
+    bytes: u64,
+    parent: Option<(VolumeId, DiskFormat)>,
+    watch: ProgressCallback<'_>,
+) -> Result {
     let mut command = QEMU_IMG.command();
     command.args(["create", "-q", "-f", "qcow2"]).args(parent.into_iter().flat_map(backing_arguments));
     // qemu-img would detect a device with `stat`, but it can only open the path.
@@ -232,7 +237,7 @@ pub fn create(path: &Path, bytes: u64, parent: Option<(VolumeId, DiskFormat)>, w
 }
 
 /// Converts into an existing image, which keeps its size.
-pub fn convert(from: &Node, to: &Node, is_zero: bool, watch: ProgressCallback<'_>) -> Result {
+pub(crate) fn convert(from: &Node, to: &Node, is_zero: bool, watch: ProgressCallback<'_>) -> Result {
     let raw_file = to.files.first().filter(|path| to.options["driver"] == "raw" && path.is_file());
     let raw_bytes = raw_file.map(|path| DirectFile::open(path, false)?.bytes()).transpose()?;
     let mut command = QEMU_IMG.command();
@@ -254,7 +259,7 @@ pub fn convert(from: &Node, to: &Node, is_zero: bool, watch: ProgressCallback<'_
 }
 
 /// Extracts whole sectors of guest-visible data into a memfd.
-pub fn extract(node: &Node, range: Range<u64>) -> Result<File> {
+pub(crate) fn extract(node: &Node, range: Range<u64>) -> Result<File> {
     let (bytes, name) = (range.end - range.start, Path::new("a memory file"));
     let file = memfd_create("extract", MemfdFlags::CLOEXEC).map(File::from).at("create", name)?;
     file.set_len(bytes).at("create", name)?;
@@ -273,13 +278,13 @@ fn descriptor_path(file: &File) -> PathBuf {
 }
 
 /// New guest-visible data for a range: the content of a file, or else zeros.
-pub struct RangeWrite {
+pub(crate) struct RangeWrite {
     pub range: Range<u64>,
     pub data: Option<File>,
 }
 
 /// Writes to the first layer of a chain with qemu-io, as a guest would.
-pub fn write_ranges(chain: &Node, writes: &[RangeWrite], watch: ProgressCallback<'_>) -> Result {
+pub(crate) fn write_ranges(chain: &Node, writes: &[RangeWrite], watch: ProgressCallback<'_>) -> Result {
     let (mut command, mut reads) = (QEMU_IO.command(), chain.files.clone());
     command.args(["-t", chain.cache()]);
     for RangeWrite { range, data } in writes {
@@ -293,14 +298,14 @@ pub fn write_ranges(chain: &Node, writes: &[RangeWrite], watch: ProgressCallback
 }
 
 /// Commits the first layer into the second. The first is unchanged.
-pub fn commit(chain: &Node, watch: ProgressCallback<'_>) -> Result {
+pub(crate) fn commit(chain: &Node, watch: ProgressCallback<'_>) -> Result {
     let mut command = QEMU_IMG.command();
     command.args(["commit", "-p", "-d", "-t", chain.cache(), &chain.name()]);
     run_confined(&mut command, &chain.files, chain.files.get(..2).unwrap_or_default(), watch).map(drop)
 }
 
 /// Removes the persistent dirty bitmaps of a qcow2 image.
-pub fn remove_bitmaps(path: &Path, watch: ProgressCallback<'_>) -> Result {
+pub(crate) fn remove_bitmaps(path: &Path, watch: ProgressCallback<'_>) -> Result {
     let node = Node::single(path, "qcow2");
     let details = info(&node, watch)?.format_specific;
     for name in details["data"]["bitmaps"].as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()) {
@@ -312,7 +317,7 @@ pub fn remove_bitmaps(path: &Path, watch: ProgressCallback<'_>) -> Result {
 }
 
 /// Upgrades a qcow2 image from version 2 to version 3. Its data and L2 tables stay in place.
-pub fn upgrade(path: &Path, watch: ProgressCallback<'_>) -> Result {
+pub(crate) fn upgrade(path: &Path, watch: ProgressCallback<'_>) -> Result {
     let node = Node::single(path, "qcow2");
     let mut command = QEMU_IMG.command();
     command.args(["amend", "-o", "compat=1.1", "-t", node.cache(), &node.name()]);
@@ -320,7 +325,7 @@ pub fn upgrade(path: &Path, watch: ProgressCallback<'_>) -> Result {
 }
 
 /// Frees the clusters of a qcow2 image that nothing refers to.
-pub fn free_leaks(path: &Path, watch: ProgressCallback<'_>) -> Result {
+pub(crate) fn free_leaks(path: &Path, watch: ProgressCallback<'_>) -> Result {
     let node = Node::single(path, "qcow2");
     let mut command = QEMU_IMG.command();
     command.args(["check", "-q", "-r", "leaks", "-T", node.cache(), &node.name()]);
@@ -328,7 +333,7 @@ pub fn free_leaks(path: &Path, watch: ProgressCallback<'_>) -> Result {
 }
 
 /// Changes only the backing file in the header (unsafe rebase).
-pub fn rebase(path: &Path, parent: (VolumeId, DiskFormat), watch: ProgressCallback<'_>) -> Result {
+pub(crate) fn rebase(path: &Path, parent: (VolumeId, DiskFormat), watch: ProgressCallback<'_>) -> Result {
     let mut node = Node::single(path, "qcow2");
     // `qemu-img rebase -u` opens no backing file, and rejects options for one.
     node.options.as_object_mut().map(|options| options.remove("backing"));

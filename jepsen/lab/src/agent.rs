@@ -18,7 +18,7 @@ use crate::clock;
 
 /// The result of a command, as `lab exec` reports it.
 #[derive(Debug)]
-pub struct ExecResult {
+pub(crate) struct ExecResult {
     pub exit_code: i32,
     pub stdout: Vec<u8>,
     pub stderr: Vec<u8>,
@@ -32,7 +32,7 @@ const CONNECTION_ENDED: &str = "the agent connection closed: check whether the h
 /// Bytes per `guest-file-write`.
 const FILE_CHUNK: usize = 1 << 20;
 
-pub struct Agent {
+pub(crate) struct Agent {
     socket: PathBuf,
     connection: Mutex<Option<Connection>>,
 }
@@ -43,22 +43,22 @@ struct Connection {
 }
 
 impl Agent {
-    pub fn new(socket: PathBuf) -> Self {
+    pub(crate) fn new(socket: PathBuf) -> Self {
         Self { socket, connection: Mutex::new(None) }
     }
 
     /// Drops the connection; the next command reconnects.
-    pub async fn disconnect(&self) {
+    pub(crate) async fn disconnect(&self) {
         *self.connection.lock().await = None;
     }
 
     /// Whether the agent responds within `timeout`.
-    pub async fn is_responsive(&self, timeout: Duration) -> bool {
+    pub(crate) async fn is_responsive(&self, timeout: Duration) -> bool {
         self.call_with_timeout(json!({"execute": "guest-ping"}), timeout).await.is_ok()
     }
 
     /// Runs a command to completion. On timeout, it keeps running on the host.
-    pub async fn run(&self, argv: &[String], input: &[u8], timeout: Duration) -> Result<ExecResult> {
+    pub(crate) async fn run(&self, argv: &[String], input: &[u8], timeout: Duration) -> Result<ExecResult> {
         let (program, arguments) = argv.split_first().context("no command to run")?;
         let mut request = json!({"path": program, "arg": arguments, "capture-output": true});
         if !input.is_empty() {
@@ -83,7 +83,7 @@ impl Agent {
     }
 
     /// Writes a file on the host.
-    pub async fn push(&self, content: &[u8], path: &str, mode: u32) -> Result<()> {
+    pub(crate) async fn push(&self, content: &[u8], path: &str, mode: u32) -> Result<()> {
         let open = json!({"path": path, "mode": "w"});
         let handle = self.call(json!({"execute": "guest-file-open", "arguments": open})).await?;
         for chunk in content.chunks(FILE_CHUNK) {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-pub fn now_ns() -> u64 {
+pub(crate) fn now_ns() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
     u64::try_from(now.tv_sec).unwrap_or(0) * 1_000_000_000 + u64::try_from(now.tv_nsec).unwrap_or(0)
 }
 
 /// The pause before the next poll of an emulated host. Each poll takes CPU time from the work that it waits for, so
 /// the pause grows with the wait, and adds at most 100 ms or a twentieth to a measured time.
-pub fn poll_delay(waited: Duration) -> Duration {
+pub(crate) fn poll_delay(waited: Duration) -> Duration {
     let doubling = waited.clamp(Duration::from_millis(5), Duration::from_millis(100));
     (waited / 20).clamp(doubling, Duration::from_secs(2))
 }

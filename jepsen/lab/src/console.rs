@@ -13,7 +13,7 @@ use crate::state::HostId;
 /// Ctrl-], as in telnet.
 const ESCAPE_KEY: u8 = 0x1d;
 
-pub async fn attach(dir: &LabDir, host: HostId) -> Result<()> {
+pub(crate) async fn attach(dir: &LabDir, host: HostId) -> Result<()> {
     let stream = UnixStream::connect(dir.host_socket(host, "serial")).await.with_context(|| {
         format!("connect to the serial console of {host} (check that it is powered on with `lab status`)")
     })?;

@@ -13,7 +13,7 @@ use crate::state::HostId;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "kebab-case")]
-pub enum Request {
+pub(crate) enum Request {
     /// Checks that the daemon is running.
     Hello,
     /// Powers on every host that is off, and waits until all respond.
@@ -50,7 +50,7 @@ pub enum Request {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub enum PowerAction {
+pub(crate) enum PowerAction {
     /// Cut the power: the host stops at once, and its disks lose unflushed writes.
     Off,
     On,
@@ -66,7 +66,7 @@ pub enum PowerAction {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "link", rename_all = "lowercase")]
-pub enum LinkChange {
+pub(crate) enum LinkChange {
     Cut,
     Heal,
     Delay { ms: u32 },
@@ -75,14 +75,18 @@ pub enum LinkChange {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "kebab-case")]
-pub enum Reply {
+pub(crate) enum Reply {
     Progress { text: String },
     Done { value: Value },
     Failed { error: String },
 }
 
 /// Sends a request to the daemon and returns its result. Progress lines go to the callback.
-pub async fn request(socket: &Path, request: &Request, on_progress: &mut (dyn FnMut(&str) + Send)) -> Result<Value> {
+pub(crate) async fn request(
+    socket: &Path,
+    request: &Request,
+    on_progress: &mut (dyn FnMut(&str) + Send),
+) -> Result<Value> {
     let stream = UnixStream::connect(socket)
         .await
         .context("no lab is running here: run `lab up` (after `lab down` if one crashed)")?;

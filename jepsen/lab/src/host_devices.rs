@@ -11,30 +11,30 @@ use crate::paths::LabDir;
 use crate::state::{HostId, System};
 
 /// The addresses follow from the order of the root ports, which give each device its own IOMMU group.
-pub const NVME: &str = "0000:01:00.0";
-pub const IGB: &str = "0000:02:00.0";
-pub const EDU: &str = "0000:03:00.0";
-pub const AHCI: &str = "0000:04:00.0";
+pub(crate) const NVME: &str = "0000:01:00.0";
+pub(crate) const IGB: &str = "0000:02:00.0";
+pub(crate) const EDU: &str = "0000:03:00.0";
+pub(crate) const AHCI: &str = "0000:04:00.0";
 /// The vendor and product of QEMU's `usb-storage`.
-pub const USB_STICK: &str = "46f4:0001";
+pub(crate) const USB_STICK: &str = "46f4:0001";
 /// `jepsen/lab/host/edu-dma` needs `/dev/mem` for a BAR that VFIO has claimed.
-pub const KERNEL_PARAMETERS: &str = "intel_iommu=on iommu=pt iomem=relaxed";
-pub const MODULES: &[&str] =
+pub(crate) const KERNEL_PARAMETERS: &str = "intel_iommu=on iommu=pt iomem=relaxed";
+pub(crate) const MODULES: &[&str] =
     &["vfio_iommu_type1", "vfio_pci", "mdev", "nvme", "igb", "xhci_pci", "usb_storage", "sd_mod"];
 
 const DISKS: [&str; 3] = ["nvme", "ahci", "usb"];
 const DISK_BYTES: u64 = 16 << 20;
 
-pub fn disk(dir: &LabDir, host: HostId, name: &str) -> PathBuf {
+pub(crate) fn disk(dir: &LabDir, host: HostId, name: &str) -> PathBuf {
     dir.disks().join(format!("{host}-{name}.img"))
 }
 
 /// The content of `note.txt` on a disk.
-pub fn note(host: HostId, disk: &str) -> String {
+pub(crate) fn note(host: HostId, disk: &str) -> String {
     format!("the {disk} disk of {host}")
 }
 
-pub fn create_disks(dir: &LabDir, host: HostId) -> Result<()> {
+pub(crate) fn create_disks(dir: &LabDir, host: HostId) -> Result<()> {
     for name in DISKS {
         let path = disk(dir, host, name);
         let text = path.with_extension("txt");
@@ -47,14 +47,14 @@ pub fn create_disks(dir: &LabDir, host: HostId) -> Result<()> {
 }
 
 /// The tap and the MAC address of the igb NIC.
-pub fn igb_port(host: HostId) -> (String, String) {
+pub(crate) fn igb_port(host: HostId) -> (String, String) {
     System::SmallWithDevices.nics(host).swap_remove(1)
 }
 
 /// QEMU options and their values. They must precede all other PCI devices.
 ///
 /// A device with a large BAR would move the VFs' BARs above 4 GiB, where QEMU 10.0 does not decode them.
-pub fn qemu_options(dir: &LabDir, host: HostId) -> Vec<(&'static str, String)> {
+pub(crate) fn qemu_options(dir: &LabDir, host: HostId) -> Vec<(&'static str, String)> {
     let mut options = vec![("device", "intel-iommu,intremap=on,caching-mode=on".to_owned())];
     for name in DISKS {
         options.push(("drive", format!("if=none,id={name},format=raw,file={}", disk(dir, host, name).display())));

@@ -23,7 +23,7 @@ const MAX_LINE: usize = 8 << 10;
 /// Maximum read from one guest per poll.
 const MAX_READ: usize = 64 << 10;
 
-pub fn follow_consoles(root: &Path, port: &Path) -> Result<()> {
+pub(crate) fn follow_consoles(root: &Path, port: &Path) -> Result<()> {
     let mut port = File::options().write(true).open(port).with_context(|| format!("open {}", port.display()))?;
     let mut followed: BTreeMap<PathBuf, Followed> = BTreeMap::new();
     let writes = WriteWatch::new()?;
@@ -80,13 +80,13 @@ impl WriteWatch {
 }
 
 /// CLOCK_BOOTTIME, the clock of leases.
-pub fn boottime_ns() -> u64 {
+pub(crate) fn boottime_ns() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     u64::try_from(now.tv_sec).unwrap_or(0) * 1_000_000_000 + u64::try_from(now.tv_nsec).unwrap_or(0)
 }
 
 /// Queries a guest's VMM for its status directly, because hostd may be down.
-pub fn vmm_status(vm: &str) -> Result<String> {
+pub(crate) fn vmm_status(vm: &str) -> Result<String> {
     let path = Path::new("/run/quorate/vm").join(vm).join("vmm/control.sock");
     let mut socket = UnixStream::connect(&path).with_context(|| format!("connect to {}", path.display()))?;
     socket.set_read_timeout(Some(Duration::from_secs(5)))?;
@@ -103,7 +103,7 @@ pub fn vmm_status(vm: &str) -> Result<String> {
 /// Calls the API at `server` (`ip:port`) with this identity's certificate. Returns the status and body, or the
 /// connection error. The server certificate is not verified, because only client admission is being tested.
 #[expect(deprecated, reason = "ring is our only cryptography backend")]
-pub fn probe_api(server: &str, identity: &Path) -> Result<String> {
+pub(crate) fn probe_api(server: &str, identity: &Path) -> Result<String> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let read = |name: &str| {
         let path = identity.join(name);
@@ -130,7 +130,7 @@ pub fn probe_api(server: &str, identity: &Path) -> Result<String> {
 
 /// Samples the number of VMM processes until `enough` exists, and returns the peak. A process counts while its command
 /// line is `... vmm run ...`, which a start that is rejected in time never reaches.
-pub fn peak_vmm_count(enough: &Path) -> Result<usize> {
+pub(crate) fn peak_vmm_count(enough: &Path) -> Result<usize> {
     let mut most = 0;
     while !enough.exists() {
         most = most.max(vmm_processes()?);

@@ -18,7 +18,7 @@ use crate::state::{LabConfig, LabState, System};
 use crate::{host_devices, image, net};
 
 /// The directory of the product's binaries: `$QUORATE_PROGRAMS`, or else that of this binary, where cargo puts them.
-pub fn programs_directory() -> Result<PathBuf> {
+pub(crate) fn programs_directory() -> Result<PathBuf> {
     if let Some(directory) = std::env::var_os("QUORATE_PROGRAMS").filter(|it| !it.is_empty()) {
         return std::path::absolute(directory).context("resolve QUORATE_PROGRAMS");
     }
@@ -27,7 +27,7 @@ pub fn programs_directory() -> Result<PathBuf> {
 }
 
 /// Builds the images, creates the network, and starts the daemon, which starts the hosts.
-pub async fn up(dir: &LabDir, config: LabConfig, binaries: &Path, timeout_s: u64) -> Result<()> {
+pub(crate) async fn up(dir: &LabDir, config: LabConfig, binaries: &Path, timeout_s: u64) -> Result<()> {
     if let Some(state) = LabState::load(dir)? {
         if state.daemon.is_some_and(|daemon| daemon.is_alive()) {
             bail!("a lab is already running in {}: see `lab status`, or run `lab down` first", dir.root().display());
@@ -87,7 +87,7 @@ async fn start_daemon(dir: &LabDir) -> Result<()> {
 
 /// Stops all of the lab's processes and removes its network. Keeps images, downloads and logs, and with `keep_disks`
 /// the disks.
-pub fn down(dir: &LabDir, keep_disks: bool) -> Result<()> {
+pub(crate) fn down(dir: &LabDir, keep_disks: bool) -> Result<()> {
     let Some(state) = LabState::load(dir)? else { return Ok(()) };
     if let Some(daemon) = state.daemon {
         daemon.end().context("stop the lab's daemon")?;

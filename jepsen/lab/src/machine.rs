@@ -14,11 +14,11 @@ use crate::paths::LabDir;
 use crate::process::ProcessId;
 use crate::state::{Accelerator, HostId, LabConfig, System};
 
-pub const EMULATOR: &str = "qemu-system-x86_64";
+pub(crate) const EMULATOR: &str = "qemu-system-x86_64";
 
 /// The value of `--accel`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum AcceleratorChoice {
+pub(crate) enum AcceleratorChoice {
     /// KVM if this machine's CPU supports it, otherwise emulation.
     Auto,
     Tcg,
@@ -28,7 +28,7 @@ pub enum AcceleratorChoice {
 impl AcceleratorChoice {
     /// Decides by the CPU flags. /dev/kvm alone proves nothing: PVM provides it without hardware support and cannot run
     /// a stock kernel.
-    pub fn resolve(self) -> Result<Accelerator> {
+    pub(crate) fn resolve(self) -> Result<Accelerator> {
         let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let usable = has_virtualization(&cpuinfo) && Path::new("/dev/kvm").exists();
         match self {
@@ -51,7 +51,7 @@ fn has_virtualization(cpuinfo: &str) -> bool {
 }
 
 /// The QEMU arguments of a host.
-pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId) -> Vec<String> {
+pub(crate) fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId) -> Vec<String> {
     let mut arguments: Vec<String> = Vec::new();
     let mut add = |option: &str, value: String| arguments.extend([format!("-{option}"), value]);
     let socket = |kind: &str| dir.host_socket(host, kind).display().to_string();
@@ -185,7 +185,7 @@ fn credentials(host: HostId) -> [String; 2] {
 const TIMER_SLACK_NS: u64 = 16_000_000;
 
 /// QEMU sets its own slack when it starts, so this must come later. Comparisons with QEMU keep exact timers.
-pub fn coalesce_timers(config: &LabConfig, qemu: ProcessId) -> std::io::Result<()> {
+pub(crate) fn coalesce_timers(config: &LabConfig, qemu: ProcessId) -> std::io::Result<()> {
     if config.accelerator == Accelerator::Kvm || config.system == System::SmallWithQemu {
         return Ok(());
     }
@@ -193,7 +193,7 @@ pub fn coalesce_timers(config: &LabConfig, qemu: ProcessId) -> std::io::Result<(
 }
 
 /// Whether the most recent emulator exited with a QEMU assertion failure.
-pub fn emulator_crashed(dir: &LabDir, id: HostId) -> bool {
+pub(crate) fn emulator_crashed(dir: &LabDir, id: HostId) -> bool {
     let log = std::fs::read_to_string(dir.qemu_log(id)).unwrap_or_default();
     log.lines().last().is_some_and(|line| line.to_lowercase().contains("assertion"))
 }

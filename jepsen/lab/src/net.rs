@@ -16,13 +16,13 @@ use rustix::net::{AddressFamily, SocketType};
 
 use crate::state::{HostState, LabConfig};
 
-pub const BRIDGE: &str = "br0";
+pub(crate) const BRIDGE: &str = "br0";
 const LAB_ADDRESS: &str = "10.77.0.254/24";
 /// A bridge without an address of its own takes the lowest of its ports, which changes when a test disconnects one.
 const LAB_MAC: &str = "52:54:00:4d:00:fe";
 
 /// Creates the namespace, the bridge and the taps.
-pub fn create(config: &LabConfig) -> Result<()> {
+pub(crate) fn create(config: &LabConfig) -> Result<()> {
     let ns = &config.netns;
     ip(&["netns", "add", ns]).context("creating the lab's network namespace requires root")?;
     ip(&["-n", ns, "link", "set", "lo", "up"])?;
@@ -38,7 +38,7 @@ pub fn create(config: &LabConfig) -> Result<()> {
 }
 
 /// Removes the namespace and everything in it, if it exists.
-pub fn remove(netns: &str) -> Result<()> {
+pub(crate) fn remove(netns: &str) -> Result<()> {
     let list = Command::new("ip").args(["netns", "list"]).output().context("run ip netns list")?;
     let exists =
         String::from_utf8_lossy(&list.stdout).lines().any(|line| line.split_whitespace().next() == Some(netns));
@@ -46,7 +46,7 @@ pub fn remove(netns: &str) -> Result<()> {
 }
 
 /// A command that runs inside the lab's network.
-pub fn inside(netns: &str, program: &str) -> Command {
+pub(crate) fn inside(netns: &str, program: &str) -> Command {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", netns, program]);
     command
@@ -54,20 +54,20 @@ pub fn inside(netns: &str, program: &str) -> Command {
 
 /// Moves this thread into the lab's network namespace permanently. Sockets that it opens stay in that namespace,
 /// whichever thread uses them.
-pub fn enter(netns: &str) -> Result<()> {
+pub(crate) fn enter(netns: &str) -> Result<()> {
     let path = format!("/run/netns/{netns}");
     let namespace = File::open(&path).with_context(|| format!("open {path}"))?;
     setns(namespace, CloneFlags::CLONE_NEWNET).context("enter the lab's network")
 }
 
 /// Runs `open` on a temporary thread in the lab's network namespace, and returns the socket that it opened.
-pub fn open_inside<T: Send>(netns: &str, open: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+pub(crate) fn open_inside<T: Send>(netns: &str, open: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let opened = std::thread::scope(|scope| scope.spawn(|| enter(netns).and_then(|()| open())).join());
     opened.ok().context("the thread that opens a socket in the lab's network panicked")?
 }
 
 /// Opens a socket that receives the frames of a device in both directions. Reads time out after a second.
-pub fn packet_socket(device: &str) -> Result<OwnedFd> {
+pub(crate) fn packet_socket(device: &str) -> Result<OwnedFd> {
     let socket = rustix::net::socket(AddressFamily::PACKET, SocketType::RAW, None).context("open a packet socket")?;
     set_socket_timeout(&socket, Timeout::Recv, Some(Duration::from_secs(1))).context("set the socket's timeout")?;
     let address = libc::sockaddr_ll {
@@ -86,7 +86,7 @@ pub fn packet_socket(device: &str) -> Result<OwnedFd> {
 }
 
 /// Replaces all rules by those for the hosts' links, in one transaction.
-pub fn apply_filter(netns: &str, hosts: &[HostState]) -> Result<()> {
+pub(crate) fn apply_filter(netns: &str, hosts: &[HostState]) -> Result<()> {
     let mut child = inside(netns, "nft")
         .args(["-f", "-"])
         .stdin(Stdio::piped())
@@ -124,7 +124,7 @@ fn filter_rules(hosts: &[HostState]) -> String {
 }
 
 /// Sets the delay on a host's tap. Returns false if this machine's kernel has no netem.
-pub fn apply_delay(netns: &str, host: &HostState) -> Result<bool> {
+pub(crate) fn apply_delay(netns: &str, host: &HostState) -> Result<bool> {
     let tap = host.id.tap();
     if host.link.delay_ms == 0 {
         // There may be no qdisc to delete; a kernel without netem never has one.
@@ -144,7 +144,7 @@ pub fn apply_delay(netns: &str, host: &HostState) -> Result<bool> {
 }
 
 /// The command that delays outgoing packets inside a host. It uses the full path, because busybox's tc lacks netem.
-pub fn delay_inside_host(delay_ms: u32) -> Vec<String> {
+pub(crate) fn delay_inside_host(delay_ms: u32) -> Vec<String> {
     let command = if delay_ms == 0 {
         "/usr/sbin/tc qdisc del dev eth0 root 2>/dev/null; true".to_owned()
     } else {

@@ -9,13 +9,13 @@ use crate::state::HostId;
 
 /// The directory of one lab.
 #[derive(Debug, Clone)]
-pub struct LabDir {
+pub(crate) struct LabDir {
     root: PathBuf,
 }
 
 impl LabDir {
     /// `given`, or `.lab` next to the nearest Cargo.lock above the working directory.
-    pub fn find(given: Option<&Path>) -> Result<Self> {
+    pub(crate) fn find(given: Option<&Path>) -> Result<Self> {
         let root = match given {
             Some(path) => std::path::absolute(path)?,
             None => {
@@ -31,88 +31,88 @@ impl LabDir {
         Ok(Self { root })
     }
 
-    pub fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
     /// Eight hex digits that distinguish this lab from others on the machine.
-    pub fn tag(&self) -> String {
+    pub(crate) fn tag(&self) -> String {
         blake3::hash(self.root.as_os_str().as_encoded_bytes()).to_hex()[..8].to_owned()
     }
 
-    pub fn state(&self) -> PathBuf {
+    pub(crate) fn state(&self) -> PathBuf {
         self.root.join("state.json")
     }
 
-    pub fn cache(&self) -> PathBuf {
+    pub(crate) fn cache(&self) -> PathBuf {
         self.root.join("cache")
     }
 
-    pub fn images(&self) -> PathBuf {
+    pub(crate) fn images(&self) -> PathBuf {
         self.root.join("images")
     }
 
-    pub fn disks(&self) -> PathBuf {
+    pub(crate) fn disks(&self) -> PathBuf {
         self.root.join("disks")
     }
 
     /// The backing file of a host's local disk.
-    pub fn own_disk(&self, host: HostId) -> PathBuf {
+    pub(crate) fn own_disk(&self, host: HostId) -> PathBuf {
         self.disks().join(format!("{host}.raw"))
     }
 
     /// The backing file of a shared export.
-    pub fn shared_disk(&self, export: &str) -> PathBuf {
+    pub(crate) fn shared_disk(&self, export: &str) -> PathBuf {
         self.disks().join(format!("{export}.raw"))
     }
 
-    pub fn logs(&self) -> PathBuf {
+    pub(crate) fn logs(&self) -> PathBuf {
         self.root.join("logs")
     }
 
-    pub fn sockets(&self) -> PathBuf {
+    pub(crate) fn sockets(&self) -> PathBuf {
         self.root.join("sock")
     }
 
-    pub fn control_socket(&self) -> PathBuf {
+    pub(crate) fn control_socket(&self) -> PathBuf {
         self.sockets().join("control")
     }
 
     /// A host's socket: `qmp`, `serial`, `agent`, `console` or `nbd`.
-    pub fn host_socket(&self, host: HostId, kind: &str) -> PathBuf {
+    pub(crate) fn host_socket(&self, host: HostId, kind: &str) -> PathBuf {
         self.sockets().join(format!("{host}.{kind}"))
     }
 
-    pub fn serial_log(&self, host: HostId) -> PathBuf {
+    pub(crate) fn serial_log(&self, host: HostId) -> PathBuf {
         self.logs().join(format!("{host}.serial.log"))
     }
 
-    pub fn qemu_log(&self, host: HostId) -> PathBuf {
+    pub(crate) fn qemu_log(&self, host: HostId) -> PathBuf {
         self.logs().join(format!("{host}.qemu.log"))
     }
 
     /// The emulator's record of CPU resets, which is the only trace of a triple fault.
-    pub fn reset_log(&self, host: HostId) -> PathBuf {
+    pub(crate) fn reset_log(&self, host: HostId) -> PathBuf {
         self.logs().join(format!("{host}.reset.log"))
     }
 
-    pub fn daemon_log(&self) -> PathBuf {
+    pub(crate) fn daemon_log(&self) -> PathBuf {
         self.logs().join("daemon.log")
     }
 
     /// The witness file of guest console lines on a host.
-    pub fn console_event_log(&self, host: HostId) -> PathBuf {
+    pub(crate) fn console_event_log(&self, host: HostId) -> PathBuf {
         self.root.join(format!("console-{host}.jsonl"))
     }
 
     /// The witness file of writes to a shared export.
-    pub fn disk_write_log(&self, export: &str) -> PathBuf {
+    pub(crate) fn disk_write_log(&self, export: &str) -> PathBuf {
         self.root.join(format!("witness-{export}.jsonl"))
     }
 }
 
 /// Replaces a file atomically: a reader sees either the old or the new content.
-pub fn write_atomically(path: &Path, content: &[u8]) -> Result<()> {
+pub(crate) fn write_atomically(path: &Path, content: &[u8]) -> Result<()> {
     let parent = path.parent().context("the path has no parent directory")?;
     let mut file =
         tempfile::NamedTempFile::new_in(parent).with_context(|| format!("create a file in {}", parent.display()))?;

@@ -8,14 +8,14 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProcessId {
+pub(crate) struct ProcessId {
     pub pid: i32,
     /// Clock ticks since boot, field 22 of /proc/PID/stat.
     pub started: u64,
 }
 
 impl ProcessId {
-    pub fn of(pid: u32) -> Result<Self> {
+    pub(crate) fn of(pid: u32) -> Result<Self> {
         let pid = i32::try_from(pid).context("pid out of range")?;
         let stat = Stat::read(pid).with_context(|| format!("process {pid} does not exist"))?;
         Ok(Self { pid, started: stat.started })
@@ -23,12 +23,12 @@ impl ProcessId {
 
     /// Whether the process is running or stopped. A zombie counts as alive while it has other threads, because its
     /// taps, locks and sockets are still held. A killed emulator with a hung disk exits one thread at a time.
-    pub fn is_alive(&self) -> bool {
+    pub(crate) fn is_alive(&self) -> bool {
         let known = Stat::read(self.pid).filter(|stat| stat.started == self.started);
         known.is_some_and(|stat| stat.state != 'Z' || threads(self.pid) > 1)
     }
 
-    pub fn signal(&self, signal: Signal) -> Result<()> {
+    pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         if !self.is_alive() {
             bail!("process {} has exited", self.pid);
         }
@@ -36,7 +36,7 @@ impl ProcessId {
     }
 
     /// Kills the process and waits for it to exit. Returns at once if it already has.
-    pub fn end(&self) -> Result<()> {
+    pub(crate) fn end(&self) -> Result<()> {
         if !self.is_alive() {
             return Ok(());
         }

@@ -12,7 +12,7 @@ use tokio::net::UnixStream;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
-pub async fn execute(socket: &Path, command: &str) -> Result<Value> {
+pub(crate) async fn execute(socket: &Path, command: &str) -> Result<Value> {
     tokio::time::timeout(TIMEOUT, exchange(socket, command))
         .await
         .map_err(|_| anyhow::anyhow!("the emulator did not respond within {TIMEOUT:?}"))?
@@ -44,7 +44,7 @@ async fn exchange(socket: &Path, command: &str) -> Result<Value> {
 }
 
 /// Whether the guest has opened the port of a character device, which shows that its agent is running.
-pub async fn frontend_is_open(socket: &Path, chardev: &str) -> Result<bool> {
+pub(crate) async fn frontend_is_open(socket: &Path, chardev: &str) -> Result<bool> {
     let devices = execute(socket, "query-chardev").await?;
     let devices = devices.as_array().context("query-chardev did not return a list")?;
     Ok(devices.iter().any(|device| device["label"] == chardev && device["frontend-open"] == true))

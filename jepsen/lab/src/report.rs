@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 
 /// Prints a command's output and returns its exit code.
-pub fn finished(response: &Value) -> Result<ExitCode> {
+pub(crate) fn finished(response: &Value) -> Result<ExitCode> {
     let output = |name: &str| -> Result<Vec<u8>> {
         let text = response[name].as_str().with_context(|| format!("the response has no {name}"))?;
         BASE64.decode(text).with_context(|| format!("{name} is not base64"))
@@ -21,7 +21,7 @@ pub fn finished(response: &Value) -> Result<ExitCode> {
 }
 
 /// Formats the host status table.
-pub fn status_table(status: &Value) -> String {
+pub(crate) fn status_table(status: &Value) -> String {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING);
     table.set_header(["HOST", "ADDRESS", "POWER", "AGENT", "NETWORK", "UNFLUSHED", "HUNG DISKS"]);

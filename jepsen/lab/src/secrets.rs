@@ -16,7 +16,7 @@ use hostd_api::{ApiToken, JoinToken};
 use memchr::memmem;
 
 #[derive(Debug, clap::Args)]
-pub struct SecretsOptions {
+pub(crate) struct SecretsOptions {
     /// Files with private keys: PEM, or raw bytes.
     #[arg(long = "key")]
     keys: Vec<PathBuf>,
@@ -44,7 +44,7 @@ struct Needle {
 /// Shorter needles would match by chance.
 const NEEDLE_MIN: usize = 16;
 
-pub fn search(options: &SecretsOptions) -> Result<ExitCode> {
+pub(crate) fn search(options: &SecretsOptions) -> Result<ExitCode> {
     let mut needles = Vec::new();
     for path in &options.keys {
         let bytes = std::fs::read(path).with_context(|| format!("read the key {}", path.display()))?;

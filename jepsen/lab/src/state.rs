@@ -11,12 +11,12 @@ use crate::paths::{LabDir, write_atomically};
 use crate::process::ProcessId;
 
 /// Maximum of hosts. Addresses, tap names and the hosts file assume it.
-pub const MAX_HOSTS: u8 = 9;
+pub(crate) const MAX_HOSTS: u8 = 9;
 
 /// A lab host, 1 to [`MAX_HOSTS`]. Displays as `host2`, and parses from `host2` or `2`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct HostId(pub u8);
+pub(crate) struct HostId(pub u8);
 
 impl fmt::Display for HostId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -36,15 +36,15 @@ impl FromStr for HostId {
 }
 
 impl HostId {
-    pub fn address(self) -> String {
+    pub(crate) fn address(self) -> String {
         format!("10.77.0.{}", self.0)
     }
 
-    pub fn mac(self) -> String {
+    pub(crate) fn mac(self) -> String {
         format!("52:54:00:4d:00:{:02x}", self.0)
     }
 
-    pub fn tap(self) -> String {
+    pub(crate) fn tap(self) -> String {
         format!("tap{}", self.0)
     }
 }
@@ -52,7 +52,7 @@ impl HostId {
 /// The QEMU accelerator of the hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub enum Accelerator {
+pub(crate) enum Accelerator {
     Tcg,
     Kvm,
 }
@@ -60,7 +60,7 @@ pub enum Accelerator {
 /// The operating system of the hosts.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum System {
+pub(crate) enum System {
     /// A Debian kernel, busybox and the Quorate binaries; boots in seconds.
     #[default]
     Small,
@@ -83,21 +83,21 @@ pub enum System {
 }
 
 /// The hosts that [`System::EnterpriseLinux`] converts.
-pub const EL_HOSTS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
+pub(crate) const EL_HOSTS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 
 impl System {
     /// Whether the hosts boot systemd from a disk that is built from Debian's packages.
-    pub fn is_debian(self) -> bool {
+    pub(crate) fn is_debian(self) -> bool {
         !matches!(self, System::Small | System::SmallWithQemu | System::SmallWithDevices | System::SmallWithoutSimd)
     }
 
     /// The system of one host in a lab of this kind.
-    pub fn of_host(self, host: HostId) -> System {
+    pub(crate) fn of_host(self, host: HostId) -> System {
         if self == System::EnterpriseLinux && !EL_HOSTS.contains(&host) { System::DebianWithStorage } else { self }
     }
 
     /// The tap and the MAC address of each NIC of a host.
-    pub fn nics(self, host: HostId) -> Vec<(String, String)> {
+    pub(crate) fn nics(self, host: HostId) -> Vec<(String, String)> {
         let spares = match self.of_host(host) {
             System::DebianWithNetworkManagers => 2,
             System::SmallWithDevices | System::EnterpriseLinux => 1,
@@ -109,7 +109,7 @@ impl System {
 
     /// Additional shared disks and their sizes in GiB. They are plain files that bypass the block server, so they are
     /// fast and never lose a write.
-    pub fn luns(self) -> &'static [(&'static str, u64)] {
+    pub(crate) fn luns(self) -> &'static [(&'static str, u64)] {
         match self {
             System::DebianWithStorage | System::DebianWithCeph => {
                 &[("lun1", 32), ("lun2", 4), ("lun3", 8), ("lun4", 8), ("nas", 32), ("bundle", 1)]
@@ -121,7 +121,7 @@ impl System {
 
 /// The options given to `lab up`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LabConfig {
+pub(crate) struct LabConfig {
     pub hosts: u8,
     #[serde(default)]
     pub system: System,
@@ -137,14 +137,14 @@ pub struct LabConfig {
 }
 
 impl LabConfig {
-    pub fn host_ids(&self) -> impl Iterator<Item = HostId> + use<> {
+    pub(crate) fn host_ids(&self) -> impl Iterator<Item = HostId> + use<> {
         (1..=self.hosts).map(HostId)
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Power {
+pub(crate) enum Power {
     Off,
     On,
     /// QMP stop: the host's clock is paused too.
@@ -155,7 +155,7 @@ pub enum Power {
 
 /// The network faults injected for a host.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Link {
+pub(crate) struct Link {
     pub cut: bool,
     /// Added once to each round trip of this host.
     pub delay_ms: u32,
@@ -163,7 +163,7 @@ pub struct Link {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostState {
+pub(crate) struct HostState {
     pub id: HostId,
     pub power: Power,
     pub qemu: Option<ProcessId>,
@@ -171,14 +171,14 @@ pub struct HostState {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LabState {
+pub(crate) struct LabState {
     pub config: LabConfig,
     pub daemon: Option<ProcessId>,
     pub hosts: Vec<HostState>,
 }
 
 impl LabState {
-    pub fn new(config: LabConfig) -> Self {
+    pub(crate) fn new(config: LabConfig) -> Self {
         let hosts = config
             .host_ids()
             .map(|id| HostState { id, power: Power::Off, qemu: None, link: Link::default() })
@@ -187,7 +187,7 @@ impl LabState {
     }
 
     /// `None` when no lab was brought up in this directory.
-    pub fn load(dir: &LabDir) -> Result<Option<Self>> {
+    pub(crate) fn load(dir: &LabDir) -> Result<Option<Self>> {
         let path = dir.state();
         match std::fs::read(&path) {
             Ok(text) => {
@@ -200,7 +200,7 @@ impl LabState {
         }
     }
 
-    pub fn save(&self, dir: &LabDir) -> Result<()> {
+    pub(crate) fn save(&self, dir: &LabDir) -> Result<()> {
         write_atomically(&dir.state(), &serde_json::to_vec_pretty(self)?)
     }
 }

@@ -9,13 +9,13 @@ use std::sync::Mutex;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-pub struct Witness {
+pub(crate) struct Witness {
     file: Mutex<File>,
 }
 
 /// A write that reached a shared export.
 #[derive(Debug, Serialize)]
-pub struct WriteRecord<'a> {
+pub(crate) struct WriteRecord<'a> {
     pub t_ns: u64,
     pub host: u8,
     pub export: &'a str,
@@ -27,7 +27,7 @@ pub struct WriteRecord<'a> {
 
 /// A guest console line, as received from its host.
 #[derive(Debug, Serialize)]
-pub struct ConsoleRecord<'a> {
+pub(crate) struct ConsoleRecord<'a> {
     pub t_ns: u64,
     pub host: u8,
     /// Name of the guest's directory below /run/quorate/vm.
@@ -37,14 +37,14 @@ pub struct ConsoleRecord<'a> {
 
 /// A fault that the lab injected into a host, interleaved with that host's records.
 #[derive(Debug, Serialize)]
-pub struct EventRecord<'a> {
+pub(crate) struct EventRecord<'a> {
     pub t_ns: u64,
     pub host: u8,
     pub event: &'a str,
 }
 
 impl Witness {
-    pub fn append_to(path: &Path) -> Result<Self> {
+    pub(crate) fn append_to(path: &Path) -> Result<Self> {
         let file = OpenOptions::new()
             .create(true)
             .append(true)
@@ -54,7 +54,7 @@ impl Witness {
     }
 
     /// Appends a record. A failure is only logged, so that it does not fail the recorded operation.
-    pub fn record(&self, record: &impl Serialize) {
+    pub(crate) fn record(&self, record: &impl Serialize) {
         let line = match serde_json::to_vec(record) {
             Ok(mut line) => {
                 line.push(b'\n');
@@ -72,7 +72,7 @@ impl Witness {
 /// Number of leading bytes of a write that are recorded.
 const HEAD_BYTES: usize = 64;
 
-pub fn head_text(data: &[u8]) -> String {
+pub(crate) fn head_text(data: &[u8]) -> String {
     data.iter()
         .take(HEAD_BYTES)
         .take_while(|byte| **byte != 0)

@@ -15,7 +15,7 @@ use statemachine::{Command, HostId, Seq, State, VmId, backup, fencing, planner};
 use crate::kinds::{self, merged};
 use crate::world::World;
 
-pub fn due(world: &World) -> Vec<Request> {
+pub(crate) fn due(world: &World) -> Vec<Request> {
     let duties = leader_duties(world).into_iter().map(|command| world.request(Actor::Duty(world.leader()), command));
     let mut hosts = HostReports { world, state: world.state(), requests: duties.collect() };
     hosts.membership();
@@ -43,13 +43,13 @@ fn leader_duties(world: &World) -> Vec<Command> {
 }
 
 /// The id of a host's report, after `queued` others that are not decided yet.
-pub fn report_id(state: &State, host: HostId, queued: usize) -> Option<ReportId> {
+pub(crate) fn report_id(state: &State, host: HostId, queued: usize) -> Option<ReportId> {
     let known = state.hosts.get(&host)?;
     Some(ReportId { host, boot: known.facts.boot, counter: known.report_counter + 1 + queued as u64 })
 }
 
 /// The fields of the `ReportHost` that follows a reboot.
-pub fn reboot_report(world: &World, host: HostId) -> Option<Value> {
+pub(crate) fn reboot_report(world: &World, host: HostId) -> Option<Value> {
     let boot = uuid::Uuid::from_u64_pair(host.0, world.fold.head.seq.0);
     let facts = json!(world.state().hosts.get(&host)?.facts);
     let facts = merged(facts, json!({"boot": boot, "feature_level": FEATURE_LEVEL}));

@@ -8,10 +8,10 @@ use statemachine::command::{BackupCommand, BackupReport, SavedDisk, SavedVm, Sto
 use statemachine::storage::{DiskId, Outcome, Source, Task, VolumeId, own_disks_of};
 use statemachine::{Command, Seq, State, VmId};
 
-pub type Writes = BTreeSet<u64>;
+pub(crate) type Writes = BTreeSet<u64>;
 
 #[derive(Clone)]
-pub struct Backup {
+pub(crate) struct Backup {
     pub id: String,
     pub repository: String,
     pub vm: VmId,
@@ -20,7 +20,7 @@ pub struct Backup {
 }
 
 #[derive(Default, Clone)]
-pub struct StoredData {
+pub(crate) struct StoredData {
     volumes: BTreeMap<VolumeId, Writes>,
     last_write: u64,
     pub backups: Vec<Backup>,
@@ -28,7 +28,7 @@ pub struct StoredData {
 
 impl StoredData {
     /// Writes to each exclusive disk of a VM.
-    pub fn write(&mut self, state: &State, vm: VmId) {
+    pub(crate) fn write(&mut self, state: &State, vm: VmId) {
         let disks = state.vms.get(&vm).into_iter().flat_map(|it| own_disks_of(&it.spec));
         for top in disks.filter_map(|disk| state.disks.get(&disk)?.top) {
             self.last_write += 1;
@@ -36,7 +36,7 @@ impl StoredData {
         }
     }
 
-    pub fn read(&self, state: &State, top: VolumeId) -> Writes {
+    pub(crate) fn read(&self, state: &State, top: VolumeId) -> Writes {
         state.chain(top).into_iter().flatten().flat_map(|(volume, _)| self.layer(volume)).collect()
     }
 
@@ -45,7 +45,7 @@ impl StoredData {
     }
 
     /// Does the work whose success `command` reports.
-    pub fn apply(&mut self, state: &State, command: &Command) {
+    pub(crate) fn apply(&mut self, state: &State, command: &Command) {
         if let Command::Storage(command) = command
             && let StorageCommand::Report { report, .. } = &**command
             && let StorageReport::Ended { token, outcome: Outcome::Done { .. } } = report

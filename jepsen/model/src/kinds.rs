@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use statemachine::Command;
 
-pub fn all() -> Vec<String> {
+pub(crate) fn all() -> Vec<String> {
     variants_under("")
 }
 
@@ -23,12 +23,12 @@ fn parse(kind: &str, fields: Value) -> serde_json::Result<Command> {
 }
 
 /// Optional fields can be omitted. Panics if the fields do not match the kind, which is a bug in the caller.
-pub fn build(kind: &str, fields: Value) -> Command {
+pub(crate) fn build(kind: &str, fields: Value) -> Command {
     parse(kind, fields).unwrap_or_else(|error| panic!("the fields of {kind} are malformed: {error}"))
 }
 
 /// The kind and the fields of a command.
-pub fn split(command: &Command) -> (String, Value) {
+pub(crate) fn split(command: &Command) -> (String, Value) {
     let (mut path, mut value) = (Vec::new(), json!(command));
     loop {
         let (variant, inner) = match &mut value {
@@ -46,11 +46,11 @@ pub fn split(command: &Command) -> (String, Value) {
 }
 
 /// The default of `T` with some fields replaced.
-pub fn with_defaults<T: Default + Serialize>(fields: Value) -> Value {
+pub(crate) fn with_defaults<T: Default + Serialize>(fields: Value) -> Value {
     merged(json!(T::default()), fields)
 }
 
-pub fn merged(mut base: Value, fields: Value) -> Value {
+pub(crate) fn merged(mut base: Value, fields: Value) -> Value {
     if let (Some(base), Value::Object(fields)) = (base.as_object_mut(), fields) {
         base.extend(fields);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use statemachine::State;
 
-pub fn mentioned_in<'a>(state: &'a State, text: &str) -> BTreeMap<String, &'a String> {
+pub(crate) fn mentioned_in<'a>(state: &'a State, text: &str) -> BTreeMap<String, &'a String> {
     let mut names: BTreeMap<_, _> = state.vms.iter().map(|(id, it)| (id.to_string(), &it.name)).collect();
     names.extend(state.disks.iter().map(|(id, it)| (id.to_string(), &it.name)));
     names.extend(state.domains.iter().map(|(id, it)| (id.to_string(), &it.name)));
@@ -16,7 +16,7 @@ pub fn mentioned_in<'a>(state: &'a State, text: &str) -> BTreeMap<String, &'a St
 }
 
 /// The fields of a command with names in place of UUIDs, and without empty values.
-pub fn readable(state: &State, mut fields: Value) -> String {
+pub(crate) fn readable(state: &State, mut fields: Value) -> String {
     prune(&mut fields);
     let text = fields.to_string().replace('"', "");
     mentioned_in(state, &text).iter().fold(text, |text, (id, name)| text.replace(id, name))

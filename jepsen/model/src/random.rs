@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use statemachine::state::Fingerprint;
 
-pub struct Random(Cell<u64>);
+pub(crate) struct Random(Cell<u64>);
 
 fn hash(number: u64, text: &str) -> u64 {
     let Fingerprint(bytes) = Fingerprint::of(&[&number.to_le_bytes(), text.as_bytes()].concat());
@@ -12,52 +12,52 @@ fn hash(number: u64, text: &str) -> u64 {
 }
 
 impl Random {
-    pub fn new(seed: u64) -> Random {
+    pub(crate) fn new(seed: u64) -> Random {
         Random(Cell::new(seed))
     }
 
-    pub fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         self.0.set(hash(self.0.get(), ""));
         self.0.get()
     }
 
-    pub fn below(&self, limit: u64) -> u64 {
+    pub(crate) fn below(&self, limit: u64) -> u64 {
         self.number() % limit
     }
 
-    pub fn one_in(&self, count: u64) -> bool {
+    pub(crate) fn one_in(&self, count: u64) -> bool {
         self.below(count) == 0
     }
 
-    pub fn flag(&self) -> bool {
+    pub(crate) fn flag(&self) -> bool {
         self.one_in(2)
     }
 
-    pub fn maybe<T>(&self, value: T) -> Option<T> {
+    pub(crate) fn maybe<T>(&self, value: T) -> Option<T> {
         self.flag().then_some(value)
     }
 
-    pub fn pick<T>(&self, items: impl IntoIterator<Item = T>) -> Option<T> {
+    pub(crate) fn pick<T>(&self, items: impl IntoIterator<Item = T>) -> Option<T> {
         let items: Vec<T> = items.into_iter().collect();
         let index = self.below(items.len().max(1) as u64);
         items.into_iter().nth(index as usize)
     }
 
     /// Rendezvous hashing: the choice depends neither on ids, which are seqs, nor on the items that are not chosen.
-    pub fn pick_named<'a, T>(&self, items: impl Iterator<Item = (&'a String, T)>) -> Option<T> {
+    pub(crate) fn pick_named<'a, T>(&self, items: impl Iterator<Item = (&'a String, T)>) -> Option<T> {
         let salt = self.number();
         items.max_by_key(|(name, _)| hash(salt, name)).map(|(_, item)| item)
     }
 
-    pub fn name(&self, prefix: &str) -> String {
+    pub(crate) fn name(&self, prefix: &str) -> String {
         format!("{prefix}{:08x}", self.number() as u32)
     }
 
-    pub fn uuid(&self) -> uuid::Uuid {
+    pub(crate) fn uuid(&self) -> uuid::Uuid {
         uuid::Uuid::from_u64_pair(self.number(), self.number())
     }
 
-    pub fn secret(&self) -> [u8; 32] {
+    pub(crate) fn secret(&self) -> [u8; 32] {
         Fingerprint::of(&self.number().to_le_bytes()).0
     }
 }

@@ -14,7 +14,7 @@ use crate::{generators, kinds, names, script};
 const DRAWS_PER_COMMAND: usize = 500;
 
 /// `log` is the concatenated responses of `GET /v1/log`.
-pub fn load(mut log: &[u8]) -> anyhow::Result<World> {
+pub(crate) fn load(mut log: &[u8]) -> anyhow::Result<World> {
     let mut world = World { is_real: true, ..World::default() };
     while !log.is_empty() {
         let seq = world.fold.head.seq.next();
@@ -31,7 +31,7 @@ pub fn load(mut log: &[u8]) -> anyhow::Result<World> {
 }
 
 /// Up to `count` commands of users, each of which the current state accepts. An empty `only` allows all safe kinds.
-pub fn next_commands(world: &World, seed: u64, count: usize, only: &[String]) -> anyhow::Result<Vec<Value>> {
+pub(crate) fn next_commands(world: &World, seed: u64, count: usize, only: &[String]) -> anyhow::Result<Vec<Value>> {
     let safe = || generators::all().filter(|it| it.is_safe_on_real_hosts());
     for kind in only {
         ensure!(

@@ -16,7 +16,7 @@ use crate::world::World;
 use crate::{kinds, names};
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Step {
+pub(crate) enum Step {
     /// `USER KIND SEED`: a command or a round trip.
     Run { user: String, kind: String, seed: u64 },
     /// `round`: one round of background work, which leaves jobs and migrations unfinished.
@@ -54,7 +54,7 @@ impl FromStr for Step {
 }
 
 /// One step on each line. `#` starts a comment.
-pub fn parse(text: &str) -> anyhow::Result<Vec<Step>> {
+pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Step>> {
     let lines = text.lines().filter_map(|line| line.split('#').next()).filter(|line| !line.trim().is_empty());
     lines.map(|line| line.parse::<Step>().with_context(|| format!("cannot read the step `{line}`"))).collect()
 }
@@ -69,7 +69,7 @@ const SEQUENCES: &[&str] = &[
 ];
 
 /// Each seed favors two areas and has its own pace, so that some scripts reach deep states and others overlap jobs.
-pub fn generate(seed: u64, length: usize) -> Vec<Step> {
+pub(crate) fn generate(seed: u64, length: usize) -> Vec<Step> {
     let random = Random::new(seed);
     let favored = [random.pick(AREAS), random.pick(AREAS)]
         .into_iter()
@@ -101,7 +101,7 @@ pub fn generate(seed: u64, length: usize) -> Vec<Step> {
 }
 
 /// Repeats each generator according to its weight.
-pub fn by_weight<'a>(generators: impl Iterator<Item = &'a Generator>) -> Vec<&'a Generator> {
+pub(crate) fn by_weight<'a>(generators: impl Iterator<Item = &'a Generator>) -> Vec<&'a Generator> {
     generators.flat_map(|it| (0..it.weight).map(move |_| it)).collect()
 }
 
@@ -125,14 +125,14 @@ fn run_step(world: &mut World, step: &Step) -> Checked {
     if world.fold.head == head { Ok(()) } else { checks::check_state(world) }
 }
 
-pub struct Failure {
+pub(crate) struct Failure {
     pub finding: Finding,
     /// The steps that had an effect, up to the finding.
     pub steps: Vec<Step>,
 }
 
 /// Runs the steps on a copy of `site`, and then deletes everything.
-pub fn run(site: &World, script: &[Step]) -> Result<(), Failure> {
+pub(crate) fn run(site: &World, script: &[Step]) -> Result<(), Failure> {
     let (mut world, mut steps) = (site.clone(), Vec::new());
     let result = script.iter().try_for_each(|step| {
         let clock_ms = world.clock_ms;
@@ -147,7 +147,7 @@ pub fn run(site: &World, script: &[Step]) -> Result<(), Failure> {
 }
 
 /// Removes ever smaller runs of steps while the same check fails, until no single step can be removed.
-pub fn shrink(site: &World, mut failure: Failure) -> Failure {
+pub(crate) fn shrink(site: &World, mut failure: Failure) -> Failure {
     let site = World { coverage: Default::default(), ..site.clone() };
     let mut size = failure.steps.len();
     loop {
@@ -168,7 +168,7 @@ pub fn shrink(site: &World, mut failure: Failure) -> Failure {
 }
 
 /// The script of a failure, with its commands and the finding as comments.
-pub fn describe(site: &World, failure: &Failure) -> String {
+pub(crate) fn describe(site: &World, failure: &Failure) -> String {
     let (mut world, mut text) = (World { coverage: Default::default(), ..site.clone() }, String::new());
     for step in &failure.steps {
         text += &step.to_string();

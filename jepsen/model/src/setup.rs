@@ -13,10 +13,10 @@ use crate::kinds::with_defaults;
 use crate::random::Random;
 use crate::world::World;
 
-pub const ADMINS: [&str; 2] = ["root", "admin"];
-pub const USERS: [&str; 5] = ["root", "admin", "alpha", "beta", "gamma"];
+pub(crate) const ADMINS: [&str; 2] = ["root", "admin"];
+pub(crate) const USERS: [&str; 5] = ["root", "admin", "alpha", "beta", "gamma"];
 
-pub fn site() -> Result<World, Finding> {
+pub(crate) fn site() -> Result<World, Finding> {
     let mut site = Setup { world: World { clock_ms: 1_800_000_000_000, ..World::default() }, random: Random::new(0) };
     let cluster = site.hosts()?;
     let domains = [site.domain("nas1")?, site.domain("nas2")?];

@@ -20,7 +20,7 @@ use crate::{background, kinds};
 const ROUNDS_MAX: usize = 200;
 
 #[derive(Default, Clone)]
-pub struct CommandCounts {
+pub(crate) struct CommandCounts {
     /// Counts only commands that wrote a batch.
     pub accepted: u64,
     pub rejected: u64,
@@ -28,12 +28,12 @@ pub struct CommandCounts {
 }
 
 /// By kind. Shared by all copies of a world.
-pub type Coverage = Rc<RefCell<BTreeMap<String, CommandCounts>>>;
+pub(crate) type Coverage = Rc<RefCell<BTreeMap<String, CommandCounts>>>;
 
-pub type CommandResult = Result<Option<Created>, Rejection>;
+pub(crate) type CommandResult = Result<Option<Created>, Rejection>;
 
 #[derive(Default, Clone)]
-pub struct World {
+pub(crate) struct World {
     pub fold: Fold,
     pub log: Vec<Rc<SealedBatch>>,
     pub clock_ms: u64,
@@ -47,17 +47,17 @@ pub struct World {
 }
 
 impl World {
-    pub fn state(&self) -> &State {
+    pub(crate) fn state(&self) -> &State {
         &self.fold.state
     }
 
-    pub fn leader(&self) -> HostId {
+    pub(crate) fn leader(&self) -> HostId {
         let hosts = self.state().hosts.iter();
         hosts.min_by_key(|(_, it)| (it.is_witness(), it.liveness != Liveness::Alive)).map_or(HostId(1), |(id, _)| *id)
     }
 
     /// `root`, or a user with their oldest valid token.
-    pub fn actor(&self, user: &str) -> Option<Actor> {
+    pub(crate) fn actor(&self, user: &str) -> Option<Actor> {
         if user == "root" {
             return Some(Actor::Root(self.leader()));
         }
@@ -66,7 +66,7 @@ impl World {
         Some(Actor::User { name: name.clone(), token: Some(*token), address: None })
     }
 
-    pub fn request(&self, actor: Actor, command: Command) -> Request {
+    pub(crate) fn request(&self, actor: Actor, command: Command) -> Request {
         let origin = match actor {
             Actor::Root(host) | Actor::Host(host) | Actor::Duty(host) => host,
             _ => self.leader(),
@@ -75,7 +75,7 @@ impl World {
     }
 
     /// Decides and applies a request, and runs the checks that compare the states before and after it.
-    pub fn submit(&mut self, request: &Request) -> Result<CommandResult, Finding> {
+    pub(crate) fn submit(&mut self, request: &Request) -> Result<CommandResult, Finding> {
         let (kind, fields) = kinds::split(&request.command);
         match self.fold.decide(request, self.clock_ms) {
             Decision::Settled(answer) => Ok(Ok(answer.created)),
@@ -99,11 +99,11 @@ impl World {
         }
     }
 
-    pub fn count_accepted(&self, kind: String) {
+    pub(crate) fn count_accepted(&self, kind: String) {
         self.coverage.borrow_mut().entry(kind).or_default().accepted += 1;
     }
 
-    pub fn append(&mut self, batch: &Batch, sealed: SealedBatch) {
+    pub(crate) fn append(&mut self, batch: &Batch, sealed: SealedBatch) {
         let has_failed = batch.events.iter().any(|event| matches!(event, Event::JobEnded(it) if it.failure.is_some()));
         for event in &batch.events {
             if has_failed && let Event::DiskRemoved(removed) = event {
@@ -120,16 +120,16 @@ impl World {
         self.log.push(Rc::new(sealed));
     }
 
-    pub fn submit_as(&mut self, actor: Actor, kind: &str, fields: Value) -> Result<CommandResult, Finding> {
+    pub(crate) fn submit_as(&mut self, actor: Actor, kind: &str, fields: Value) -> Result<CommandResult, Finding> {
         self.submit(&self.request(actor, kinds::build(kind, fields)))
     }
 
-    pub fn submit_as_root(&mut self, kind: &str, fields: Value) -> Result<CommandResult, Finding> {
+    pub(crate) fn submit_as_root(&mut self, kind: &str, fields: Value) -> Result<CommandResult, Finding> {
         self.submit_as(Actor::Root(self.leader()), kind, fields)
     }
 
     /// Lets the leader and the hosts submit what is due. Returns whether the state has changed.
-    pub fn run_round(&mut self) -> Result<bool, Finding> {
+    pub(crate) fn run_round(&mut self) -> Result<bool, Finding> {
         let head = self.fold.head;
         for request in background::due(self) {
             // An earlier request of the round may have made this one stale.
@@ -138,7 +138,7 @@ impl World {
         Ok(self.fold.head != head)
     }
 
-    pub fn settle(&mut self) -> Checked {
+    pub(crate) fn settle(&mut self) -> Checked {
         for _ in 0..ROUNDS_MAX {
             if !self.run_round()? {
                 return crate::checks::check_idle(self);

@@ -12,11 +12,11 @@ pub(crate) struct Equipment {
 }
 
 impl Equipment {
-    pub const SERVER: Equipment = Equipment { is_witness: false, has_watchdog: true, clock_can_stop: false };
-    pub const WITNESS: Equipment = Equipment { is_witness: true, has_watchdog: false, clock_can_stop: true };
+    pub(crate) const SERVER: Equipment = Equipment { is_witness: false, has_watchdog: true, clock_can_stop: false };
+    pub(crate) const WITNESS: Equipment = Equipment { is_witness: true, has_watchdog: false, clock_can_stop: true };
 
     /// Turns the facts of a [`Self::SERVER`] into those of this host.
-    pub fn adjust(self, facts: HostFacts) -> HostFacts {
+    pub(crate) fn adjust(self, facts: HostFacts) -> HostFacts {
         HostFacts {
             capacity: if self.is_witness { Capacity::WITNESS } else { facts.capacity },
             watchdog_timeout_ms: facts.watchdog_timeout_ms.filter(|_| self.has_watchdog),

@@ -9,7 +9,7 @@ thread_local! {
 }
 
 /// Installs a hook that records panics of simulated hosts per thread instead of printing them.
-pub fn watch() {
+pub(crate) fn watch() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let before = panic::take_hook();
@@ -25,6 +25,6 @@ pub fn watch() {
     SEEN.take();
 }
 
-pub fn take() -> Option<String> {
+pub(crate) fn take() -> Option<String> {
     SEEN.take()
 }

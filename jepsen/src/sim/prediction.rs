@@ -25,7 +25,7 @@ pub(crate) enum Predicted {
 }
 
 impl Predicted {
-    pub const ALL: [Predicted; 9] = [
+    pub(crate) const ALL: [Predicted; 9] = [
         Predicted::KeepsRunning,
         Predicted::Pauses,
         Predicted::Restarts,

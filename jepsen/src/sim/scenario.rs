@@ -77,7 +77,7 @@ pub(crate) struct Scenario {
 }
 
 impl Scenario {
-    pub fn of(seed: u64) -> Scenario {
+    pub(crate) fn of(seed: u64) -> Scenario {
         // The world draws from the seed itself.
         Scenario::directed(seed).unwrap_or_else(|| Scenario::random(&mut SimRng::new(!seed)))
     }

@@ -40,7 +40,7 @@ struct GroupMembers {
 }
 
 impl<'a> Rules<'a> {
-    pub fn of(state: &'a State, vm: VmId) -> Rules<'a> {
+    pub(crate) fn of(state: &'a State, vm: VmId) -> Rules<'a> {
         let own: Vec<&AffinityGroup> = state.affinity_groups.values().filter(|group| group.has_vm(vm)).collect();
         let affinity_set = match own.iter().any(|group| group.among_vms == Affinity::Together) {
             true => affinity_set(state, vm),
@@ -94,7 +94,7 @@ impl<'a> Rules<'a> {
     }
 
     /// The hard rule that a placement on `host` would violate, as a message.
-    pub fn objection(&self, state: &State, about: RuleKind, host: HostId) -> Option<String> {
+    pub(crate) fn objection(&self, state: &State, about: RuleKind, host: HostId) -> Option<String> {
         let hard = |rule: &&Rule<'_>| rule.about == about && rule.affinity.is_hard();
         let broken = self.rules.iter().filter(hard).find(|rule| !rule.is_satisfied_on(host))?;
         let group = &broken.group.name;
@@ -109,16 +109,16 @@ impl<'a> Rules<'a> {
         })
     }
 
-    pub fn must_avoid(&self, host: HostId) -> bool {
+    pub(crate) fn must_avoid(&self, host: HostId) -> bool {
         self.rules.iter().any(|rule| rule.affinity == Affinity::Apart && !rule.is_satisfied_on(host))
     }
 
-    pub fn have_preferences(&self) -> bool {
+    pub(crate) fn have_preferences(&self) -> bool {
         self.to_follow != Resources::default() || self.rules.iter().any(|rule| !rule.affinity.is_hard())
     }
 
     /// The total priority of the soft rules that a placement on `host` would violate.
-    pub fn broken_preferences(&self, host: HostId) -> u64 {
+    pub(crate) fn broken_preferences(&self, host: HostId) -> u64 {
         let broken = self.rules.iter().filter(|rule| !rule.affinity.is_hard() && !rule.is_satisfied_on(host));
         broken.map(|rule| u64::from(rule.group.priority)).sum()
     }

@@ -122,7 +122,7 @@ pub(super) struct FilterTally {
 }
 
 impl FilterTally {
-    pub fn count(&mut self, filter: FilterName, host: &str, reason: String) {
+    pub(crate) fn count(&mut self, filter: FilterName, host: &str, reason: String) {
         let (hosts, reasons) = self.counts.entry(filter).or_default();
         *hosts += 1;
         if reasons.len() < Explanation::REASONS_KEPT {
@@ -130,7 +130,7 @@ impl FilterTally {
         }
     }
 
-    pub fn into_counts(self) -> Vec<FilterCount> {
+    pub(crate) fn into_counts(self) -> Vec<FilterCount> {
         let count = |(filter, (hosts, reasons))| FilterCount { filter, hosts, reasons };
         self.counts.into_iter().map(count).collect()
     }

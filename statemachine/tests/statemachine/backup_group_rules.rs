@@ -10,7 +10,7 @@ use crate::backup_rules::{finish_all, set_schedule, site};
 use crate::escalation::site::Site;
 use crate::world::backup::schedule;
 
-pub fn create(vms: &[VmId]) -> BackupCommand {
+pub(crate) fn create(vms: &[VmId]) -> BackupCommand {
     let (vms, repository) = (vms.iter().copied().collect(), "vault".to_owned());
     BackupCommand::GroupCreate { vms, repository, schedule: None, full: false }
 }

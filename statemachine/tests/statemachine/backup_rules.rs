@@ -20,18 +20,18 @@ use crate::world::backup::{copying_from, repository, schedule, stored};
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-pub fn site() -> Site {
+pub(crate) fn site() -> Site {
     let mut site = Site::new();
     site.set_up(BackupCommand::RepositoryAdd { name: "vault".to_owned(), definition: repository("/backup") }.into());
     site
 }
 
-pub fn set_schedule(site: &mut Site, definition: BackupSchedule) {
+pub(crate) fn set_schedule(site: &mut Site, definition: BackupSchedule) {
     site.set_up(BackupCommand::ScheduleSet { name: "nightly".to_owned(), definition }.into());
 }
 
 /// Submits what the leader would, until only hosts can continue.
-pub fn plan(site: &mut Site) {
+pub(crate) fn plan(site: &mut Site) {
     loop {
         let (state, now_ms) = (site.state(), site.cluster.clock_ms);
         let last_daily_ms = |_: &BackupSchedule| Some(now_ms - now_ms % DAY_MS);
@@ -45,16 +45,21 @@ pub fn plan(site: &mut Site) {
     }
 }
 
-pub fn attempt(site: &Site, task: Seq) -> BackupAttempt {
+pub(crate) fn attempt(site: &Site, task: Seq) -> BackupAttempt {
     site.state().backup_tasks.get(&task).and_then(|it| it.attempt()).expect("a running task").clone()
 }
 
-pub fn report(site: &mut Site, task: Seq, attempt: &BackupAttempt, report: BackupReport) -> Result<(), Rejection> {
+pub(crate) fn report(
+    site: &mut Site,
+    task: Seq,
+    attempt: &BackupAttempt,
+    report: BackupReport,
+) -> Result<(), Rejection> {
     let BackupAttempt { host, token, .. } = *attempt;
     site.cluster.submit(Actor::Host(host), host, BackupCommand::Report { host, task, token, report }.into()).map(drop)
 }
 
-pub fn start(site: &mut Site, vm: VmId) -> Seq {
+pub(crate) fn start(site: &mut Site, vm: VmId) -> Seq {
     let task =
         site.root(BackupCommand::Create { vm, repository: "vault".to_owned(), schedule: None }.into()).unwrap().seq;
     plan(site);
@@ -62,7 +67,7 @@ pub fn start(site: &mut Site, vm: VmId) -> Seq {
 }
 
 /// Ends all tasks, and those that follow. Returns the work that was done.
-pub fn finish_all(site: &mut Site, fails: bool) -> Vec<BackupWork> {
+pub(crate) fn finish_all(site: &mut Site, fails: bool) -> Vec<BackupWork> {
     finish_all_failing(site, |_| fails)
 }
 

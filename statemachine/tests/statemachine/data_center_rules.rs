@@ -14,12 +14,12 @@ use crate::escalation::site::{
 };
 
 #[track_caller]
-pub fn assert_rejected(site: &mut Site, actor: &Actor, command: impl Into<Command>, expected: &str) {
+pub(crate) fn assert_rejected(site: &mut Site, actor: &Actor, command: impl Into<Command>, expected: &str) {
     let error = site.submit(actor, command.into()).expect_err(expected).to_string();
     assert!(error.contains(expected), "{error}");
 }
 
-pub const ROOT: &Actor = &Actor::Root(HostId(1));
+pub(crate) const ROOT: &Actor = &Actor::Root(HostId(1));
 
 struct East {
     id: DataCenterId,

@@ -280,7 +280,7 @@ fn check(cluster: &mut Cluster, host: HostId, device: &FenceDevice, power: Power
     cluster.duty(Command::FenceDeviceCheck { host, device: Box::new(device.clone()), power }).map(|result| result.seq)
 }
 
-pub fn add_verified(cluster: &mut Cluster, host: HostId, device: &FenceDevice) {
+pub(crate) fn add_verified(cluster: &mut Cluster, host: HostId, device: &FenceDevice) {
     add(cluster, host, device);
     check(cluster, host, device, PowerAction::On).expect("the current definition");
 }

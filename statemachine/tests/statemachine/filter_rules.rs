@@ -13,7 +13,7 @@ fn rules(text: &str) -> Vec<FilterRule> {
     text.split_terminator(';').flat_map(|rule| FilterRule::parse(rule).unwrap()).collect()
 }
 
-pub fn change_rules(name: &str, add: &str, remove: &str) -> Command {
+pub(crate) fn change_rules(name: &str, add: &str, remove: &str) -> Command {
     TrafficCommand::GroupRulesChange { name: name.to_owned(), add: rules(add), remove: rules(remove) }.into()
 }
 
@@ -21,11 +21,11 @@ fn entries(text: &str) -> Vec<ipnet::IpNet> {
     text.split_whitespace().map(|it| it.parse().unwrap()).collect()
 }
 
-pub fn create_set(name: &str, addresses: &str) -> Command {
+pub(crate) fn create_set(name: &str, addresses: &str) -> Command {
     TrafficCommand::AddressSetCreate { name: name.to_owned(), addresses: entries(addresses) }.into()
 }
 
-pub fn change_set(name: &str, add: &str, remove: &str) -> Command {
+pub(crate) fn change_set(name: &str, add: &str, remove: &str) -> Command {
     TrafficCommand::AddressSetChange { name: name.to_owned(), add: entries(add), remove: entries(remove) }.into()
 }
 

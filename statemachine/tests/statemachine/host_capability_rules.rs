@@ -7,7 +7,7 @@ use statemachine::state::{CapabilityStatus, HostCapability};
 
 use crate::cluster::Cluster;
 
-pub fn missing(name: &str) -> HostCapability {
+pub(crate) fn missing(name: &str) -> HostCapability {
     HostCapability { name: name.to_owned(), status: CapabilityStatus::Missing, detail: "disabled".to_owned() }
 }
 

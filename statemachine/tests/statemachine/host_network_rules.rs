@@ -13,12 +13,12 @@ use statemachine::state::{HostMachine, HostNic};
 use crate::cluster::Cluster;
 use crate::network_rules::assert_rejected;
 
-pub fn config(interfaces: Value) -> HostNetworkConfig {
+pub(crate) fn config(interfaces: Value) -> HostNetworkConfig {
     serde_json::from_value(json!({"interfaces": interfaces})).unwrap()
 }
 
 /// It has every kind of interface, and every option.
-pub fn change() -> HostNetworkChange {
+pub(crate) fn change() -> HostNetworkChange {
     let config = config(json!({
         "bond0": {"kind": bond(&["a", "b"])},
         "br0": {"kind": bridge("bond0"), "addresses": ["192.0.2.200/24"], "gateways": ["192.0.2.254"], "dns": ["192.0.2.53"]},
@@ -52,13 +52,13 @@ impl Cluster {
         self.submit(Actor::Host(host), host, HostNetworkCommand::Report { host, status, outcome }.into()).map(drop)
     }
 
-    pub fn report_address(&mut self, host: HostId, address: &str) {
+    pub(crate) fn report_address(&mut self, host: HostId, address: &str) {
         let nic = HostNic { name: "a".to_owned(), addresses: [address.parse().unwrap()].into(), ..Default::default() };
         let (report, machine) = (self.report(host), HostMachine { nics: [nic].into(), ..Default::default() }.into());
         self.submit(Actor::Host(host), host, Command::ReportMachine { report, machine }).unwrap();
     }
 
-    pub fn with_two_in_maintenance() -> (Cluster, [HostId; 2]) {
+    pub(crate) fn with_two_in_maintenance() -> (Cluster, [HostId; 2]) {
         let mut cluster = Cluster::with_network(4);
         let hosts = [cluster.host(1), cluster.host(2)];
         hosts.iter().for_each(|host| _ = cluster.root(Command::HostMaintenance { host: *host }).unwrap());

@@ -15,7 +15,7 @@ fn parse(interfaces: Value) -> HostNetworkOptions {
 }
 
 /// For the configuration of [`change`].
-pub fn options() -> HostNetworkOptions {
+pub(crate) fn options() -> HostNetworkOptions {
     parse(json!({
         "bond0": {"bond": {"lacp_rate": "slow", "xmit_hash_policy": "layer2+3", "updelay": 200}},
         "br0": {"metric": 50, "onlink": true},

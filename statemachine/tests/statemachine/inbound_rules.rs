@@ -11,11 +11,11 @@ use statemachine::state::{ExitReason, Nic};
 use crate::cluster::Cluster;
 use crate::network_rules::{assert_rejected, nic, settings};
 
-pub fn tcp(port: u16) -> HostPort {
+pub(crate) fn tcp(port: u16) -> HostPort {
     HostPort { protocol: IpProtocol::Tcp, port }
 }
 
-pub fn range() -> FloatingRange {
+pub(crate) fn range() -> FloatingRange {
     FloatingRange { subnet: "10.0.0.0/24".parse().unwrap(), gateway: Some(lan(254)), first: lan(100), last: lan(101) }
 }
 
@@ -25,7 +25,7 @@ fn lan(last: u8) -> Ipv4Addr {
 
 impl Cluster {
     /// The VMs `a` and `b` on the overlay `lan`, and the physical network `office` with [`range`].
-    pub fn with_range() -> Cluster {
+    pub(crate) fn with_range() -> Cluster {
         let mut cluster = Cluster::with_network(2);
         ["a", "b"].into_iter().for_each(|name| cluster.create_vm(name, vec![nic("lan", None)]).unwrap());
         cluster.create_physical("office", 20).unwrap();
@@ -33,7 +33,7 @@ impl Cluster {
         cluster
     }
 
-    pub fn inbound(&mut self, command: InboundCommand) -> Result<(), Rejection> {
+    pub(crate) fn inbound(&mut self, command: InboundCommand) -> Result<(), Rejection> {
         self.root(command.into()).map(drop)
     }
 
@@ -41,15 +41,15 @@ impl Cluster {
         NicChoice { vm: self.vm(vm), nic: None }
     }
 
-    pub fn forward(&mut self, port: HostPort, vm: &str) -> Result<(), Rejection> {
+    pub(crate) fn forward(&mut self, port: HostPort, vm: &str) -> Result<(), Rejection> {
         self.inbound(InboundCommand::ForwardCreate { port, to: self.only_nic(vm), target_port: 80 })
     }
 
-    pub fn set_range(&mut self, network: &str, range: Option<FloatingRange>) -> Result<(), Rejection> {
+    pub(crate) fn set_range(&mut self, network: &str, range: Option<FloatingRange>) -> Result<(), Rejection> {
         self.inbound(InboundCommand::RangeSet { network: network.to_owned(), range })
     }
 
-    pub fn create_floating(&mut self, ip: Option<Ipv4Addr>, vm: Option<&str>) -> Result<(), Rejection> {
+    pub(crate) fn create_floating(&mut self, ip: Option<Ipv4Addr>, vm: Option<&str>) -> Result<(), Rejection> {
         self.inbound(InboundCommand::FloatingCreate { network: None, ip, to: vm.map(|vm| self.only_nic(vm)) })
     }
 

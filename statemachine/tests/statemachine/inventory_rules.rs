@@ -17,7 +17,7 @@ use statemachine::view::VmStatus;
 use crate::cluster::{Cluster, boot};
 use crate::escalation::site::{DEFAULT, NAS, OTHER, Site, change, clone_vm, define_diskless, plug, restore, unplug};
 
-pub fn create_cluster(cluster: &mut Cluster, name: &str) -> ClusterId {
+pub(crate) fn create_cluster(cluster: &mut Cluster, name: &str) -> ClusterId {
     let create = InventoryCommand::ClusterCreate {
         name: name.to_owned(),
         settings: ClusterSettings::default(),

@@ -12,24 +12,24 @@ use statemachine::state::{ExitReason, GuestStatus, Nic, RunStrategy, VmSpec};
 
 use crate::cluster::{Cluster, boot};
 
-pub fn settings(subnet: &str) -> NetworkSettings {
+pub(crate) fn settings(subnet: &str) -> NetworkSettings {
     NetworkSettings { subnet: Some(subnet.parse().unwrap()), mtu: Some(1390), ..NetworkSettings::default() }
 }
 
-pub fn nic(network: &str, ip: Option<&str>) -> Nic {
+pub(crate) fn nic(network: &str, ip: Option<&str>) -> Nic {
     Nic { ip: ip.map(|ip| ip.parse().unwrap()), ..Nic::on_network("net0", network) }
 }
 
 impl Cluster {
     /// Hosts that have reported their overlay, and the network `lan` with the five addresses 10.9.0.2 to 10.9.0.6.
-    pub fn with_network(hosts: u16) -> Cluster {
+    pub(crate) fn with_network(hosts: u16) -> Cluster {
         let mut cluster = Cluster::of(hosts);
         cluster.create_network("lan", settings("10.9.0.0/29")).unwrap();
         (0..hosts.into()).for_each(|index| cluster.report_overlay(cluster.host(index), OverlayStatus::default()));
         cluster
     }
 
-    pub fn create_network(&mut self, name: &str, settings: NetworkSettings) -> Result<(), Rejection> {
+    pub(crate) fn create_network(&mut self, name: &str, settings: NetworkSettings) -> Result<(), Rejection> {
         self.root(Command::NetworkCreate { name: name.to_owned(), settings }).map(drop)
     }
 
@@ -37,21 +37,21 @@ impl Cluster {
         self.root(Command::NetworkChange { name: "lan".to_owned(), settings }).map(drop)
     }
 
-    pub fn report_overlay(&mut self, host: HostId, status: OverlayStatus) {
+    pub(crate) fn report_overlay(&mut self, host: HostId, status: OverlayStatus) {
         let boot = self.fold.state.hosts.get(&host).unwrap().facts.boot;
         self.submit(Actor::Host(host), host, Command::ReportOverlay { host, boot, status: status.into() }).unwrap();
     }
 
-    pub fn create_vm(&mut self, name: &str, nics: Vec<Nic>) -> Result<(), Rejection> {
+    pub(crate) fn create_vm(&mut self, name: &str, nics: Vec<Nic>) -> Result<(), Rejection> {
         self.root(Cluster::definition(name, VmSpec { nics, ..Cluster::spec(1, 64) }, RunStrategy::Manual)).map(drop)
     }
 
-    pub fn set_nics(&mut self, name: &str, nics: Vec<Nic>) -> Result<(), Rejection> {
+    pub(crate) fn set_nics(&mut self, name: &str, nics: Vec<Nic>) -> Result<(), Rejection> {
         let change = VmChange { spec: VmSpecChange { nics: Some(nics), ..Default::default() }, ..Default::default() };
         self.root(Command::VmChange { vm: self.vm(name), change }).map(drop)
     }
 
-    pub fn report_up(&mut self, name: &str) {
+    pub(crate) fn report_up(&mut self, name: &str) {
         let (vm, permit) = (self.vm(name), self.permit(name));
         let report = self.report(permit.host);
         let command = Command::ReportVmStatus { report, vm, epoch: permit.epoch, status: GuestStatus::Up };
@@ -66,7 +66,7 @@ impl Cluster {
 }
 
 #[track_caller]
-pub fn assert_rejected<T: std::fmt::Debug>(result: Result<T, Rejection>, expected: &str) {
+pub(crate) fn assert_rejected<T: std::fmt::Debug>(result: Result<T, Rejection>, expected: &str) {
     let message = result.unwrap_err().to_string();
     assert!(message.contains(expected), "{message}");
 }

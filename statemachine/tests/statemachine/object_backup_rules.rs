@@ -34,7 +34,7 @@ fn create(object: BackupObject) -> Command {
     BackupCommand::ObjectCreate { object, repository: "vault".to_owned(), schedule: None }.into()
 }
 
-pub fn restore(saved: &SavedObject, name: Option<&str>) -> Command {
+pub(crate) fn restore(saved: &SavedObject, name: Option<&str>) -> Command {
     let (repository, backup, name) = ("vault".to_owned(), stored(1).id, name.map(str::to_owned));
     let order = ObjectRestoreOrder { repository, backup, saved: saved.clone(), name, domain: Some(NAS) };
     BackupCommand::ObjectRestore(Box::new(order)).into()

@@ -22,7 +22,7 @@ fn files() -> BTreeMap<String, FileIdentity> {
     BTreeMap::from([(PATH.to_owned(), FileIdentity { location, content: None, backing: Default::default() })])
 }
 
-pub fn sample_events(vm: VmId, host: HostId) -> [Event; 2] {
+pub(crate) fn sample_events(vm: VmId, host: HostId) -> [Event; 2] {
     [VmPathsRecorded { vm, host, files: files() }.into(), VmPathsRebound { vm, host }.into()]
 }
 

@@ -10,7 +10,7 @@ use statemachine::state::{ExitReason, HostMachine, HostNic, Nic};
 use crate::cluster::Cluster;
 use crate::network_rules::{assert_rejected, nic, settings};
 
-pub fn range(first: u8, last: u8) -> MacRange {
+pub(crate) fn range(first: u8, last: u8) -> MacRange {
     MacRange { first: MacAddr(0x56, 0x6f, 0, 0, 0, first), last: MacAddr(0x56, 0x6f, 0, 0, 0, last) }
 }
 
@@ -19,7 +19,7 @@ fn with_profile(network: &str, profile: &str) -> Nic {
 }
 
 impl Cluster {
-    pub fn create_physical(&mut self, name: &str, vlan: u16) -> Result<(), Rejection> {
+    pub(crate) fn create_physical(&mut self, name: &str, vlan: u16) -> Result<(), Rejection> {
         let settings = PhysicalSettings { vlan: Some(vlan), ..Default::default() };
         self.root(Command::PhysicalNetworkCreate { name: name.to_owned(), settings }).map(drop)
     }

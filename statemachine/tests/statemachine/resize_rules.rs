@@ -28,11 +28,11 @@ fn cpu(sockets: u32, cores: u32) -> Cpu {
     Cpu { topology: Some(Topology { sockets, cores, threads: 1 }), ..Cpu::default() }
 }
 
-pub fn size(vcpus: u32, memory_mib: u64) -> VmSpecChange {
+pub(crate) fn size(vcpus: u32, memory_mib: u64) -> VmSpecChange {
     VmSpecChange { vcpus: Some(vcpus), memory_mib: Some(memory_mib), ..VmSpecChange::default() }
 }
 
-pub fn change(vm: VmId, spec: VmSpecChange) -> Command {
+pub(crate) fn change(vm: VmId, spec: VmSpecChange) -> Command {
     Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } }
 }
 

@@ -40,7 +40,7 @@ fn chain(site: &Site, disk: DiskId) -> Vec<VolumeId> {
     site.state().chain_of_disk(disk).unwrap().iter().map(|(id, _)| *id).collect()
 }
 
-pub fn saved(spec: VmSpec) -> SavedVm {
+pub(crate) fn saved(spec: VmSpec) -> SavedVm {
     let disk = SavedDisk { name: None, bytes: MIB, wipe: false, allocation: Allocation::Thin };
     let disks = own_disks_of(&spec).map(|id| (id, disk.clone())).collect();
     SavedVm {

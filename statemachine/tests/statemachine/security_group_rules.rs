@@ -9,11 +9,11 @@ use statemachine::state::{ExitReason, Nic};
 use crate::cluster::Cluster;
 use crate::network_rules::{assert_rejected, nic, settings};
 
-pub fn rules(text: &str) -> Vec<Rule> {
+pub(crate) fn rules(text: &str) -> Vec<Rule> {
     text.split_terminator(';').flat_map(|rule| Rule::parse(rule).unwrap()).collect()
 }
 
-pub fn in_groups(network: &str, groups: &[&str]) -> Nic {
+pub(crate) fn in_groups(network: &str, groups: &[&str]) -> Nic {
     Nic { security_groups: groups.iter().map(|name| (*name).to_owned()).collect(), ..nic(network, None) }
 }
 
@@ -22,11 +22,11 @@ impl Cluster {
         self.root(command.into()).map(drop)
     }
 
-    pub fn create_group(&mut self, name: &str, text: &str) -> Result<(), Rejection> {
+    pub(crate) fn create_group(&mut self, name: &str, text: &str) -> Result<(), Rejection> {
         self.traffic(TrafficCommand::GroupCreate { name: name.to_owned(), rules: rules(text) })
     }
 
-    pub fn change_group(&mut self, name: &str, allow: &str, revoke: &str) -> Result<(), Rejection> {
+    pub(crate) fn change_group(&mut self, name: &str, allow: &str, revoke: &str) -> Result<(), Rejection> {
         self.traffic(TrafficCommand::GroupChange { name: name.to_owned(), allow: rules(allow), revoke: rules(revoke) })
     }
 
@@ -34,7 +34,7 @@ impl Cluster {
         self.traffic(TrafficCommand::NicChange { vm: self.vm(vm), nic: "net0".to_owned(), change })
     }
 
-    pub fn set_groups(&mut self, vm: &str, groups: &[&str]) -> Result<(), Rejection> {
+    pub(crate) fn set_groups(&mut self, vm: &str, groups: &[&str]) -> Result<(), Rejection> {
         let security_groups = Some(in_groups("", groups).security_groups);
         self.change_policy(vm, NicPolicyChange { security_groups, ..Default::default() })
     }
@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     /// The verdict for TCP port 22, and the text of the first step that has it.
-    pub fn explain(&self, from: &str, to: &str) -> (Verdict, String) {
+    pub(crate) fn explain(&self, from: &str, to: &str) -> (Verdict, String) {
         let end = |text: &str| match text.parse() {
             Ok(ip) => Endpoint { ip: Some(ip), ..Endpoint::default() },
             Err(_) => Endpoint { vm: Some(self.vm(text)), ..Endpoint::default() },

@@ -14,7 +14,7 @@ use crate::cluster::{Cluster, boot};
 
 const HOST_TIMEOUT_MS: u64 = 60_000;
 
-pub fn sample_events(vm: VmId, host: HostId) -> [Event; 2] {
+pub(crate) fn sample_events(vm: VmId, host: HostId) -> [Event; 2] {
     let options = ShutdownOptions { timeout_s: Some(600), fallback: RunStrategy::Manual };
     let timed_out = VmShutdownTimedOut { vm, host, counter: 15, purpose: ShutdownPurpose::Halt, timeout_ms: 600_000 };
     [VmShutdownConfigured { vm, options }.into(), timed_out.into()]

@@ -14,7 +14,7 @@ use crate::world::backup::repository;
 use crate::world::users::{account, directory};
 
 /// Restores the state of `cluster` from a log in which `later` has changed it.
-pub fn restore(cluster: &Cluster, later: impl FnOnce(&mut State)) -> State {
+pub(crate) fn restore(cluster: &Cluster, later: impl FnOnce(&mut State)) -> State {
     let (mut fold, mut newest) = (cluster.fold.clone(), cluster.fold.state.clone());
     later(&mut newest);
     let (host, repository) = (Cluster::candidate(9), ("vault".to_owned(), repository("/backup")));

@@ -21,11 +21,11 @@ fn ann() -> Principal {
     Principal::User(account("ann"))
 }
 
-pub fn grant(site: &mut Site, role: UserRole, scope: Scope) {
+pub(crate) fn grant(site: &mut Site, role: UserRole, scope: Scope) {
     site.set_up(Command::RoleSet { principal: ann(), scope, role: Some(role) });
 }
 
-pub fn add_network(site: &mut Site, name: &str, subnet: &str) -> Scope {
+pub(crate) fn add_network(site: &mut Site, name: &str, subnet: &str) -> Scope {
     let settings =
         NetworkSettings { subnet: Some(subnet.parse().unwrap()), mtu: Some(1400), ..NetworkSettings::default() };
     site.set_up(Command::NetworkCreate { name: name.to_owned(), settings });
@@ -33,7 +33,7 @@ pub fn add_network(site: &mut Site, name: &str, subnet: &str) -> Scope {
 }
 
 /// `ann` is the admin of the isolated cluster that has `payroll`.
-pub fn isolated_site() -> (Site, Actor, VmId) {
+pub(crate) fn isolated_site() -> (Site, Actor, VmId) {
     let mut site = Site::new();
     site.set_up(
         InventoryCommand::ClusterChange {
@@ -49,7 +49,7 @@ pub fn isolated_site() -> (Site, Actor, VmId) {
     (site, actor, payroll)
 }
 
-pub fn nics(nic: Nic) -> VmSpecChange {
+pub(crate) fn nics(nic: Nic) -> VmSpecChange {
     VmSpecChange { nics: Some(vec![nic]), ..VmSpecChange::default() }
 }
 

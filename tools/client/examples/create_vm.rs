@@ -14,7 +14,7 @@ fn main() -> Result<()> {
 }
 
 #[tokio::main(flavor = "current_thread")]
-pub async fn run(arguments: &[String], output: &mut dyn std::io::Write) -> Result<()> {
+pub(crate) async fn run(arguments: &[String], output: &mut dyn std::io::Write) -> Result<()> {
     let (name, disk, client) = match arguments {
         [name, disk, socket] => (name, disk, Client::unix(socket)?),
         [name, disk, url, ca, token] => {

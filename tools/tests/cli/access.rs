@@ -9,21 +9,21 @@ use serde_json::{Value, json};
 use crate::site::{Host, TestDir, until};
 
 /// Stores a token in the file `name`, and returns the CLI options that use it.
-pub fn token_options(dir: &TestDir, host: &Host, name: &str, token: &str) -> String {
+pub(crate) fn token_options(dir: &TestDir, host: &Host, name: &str, token: &str) -> String {
     fs::write(dir.path(name), token).unwrap();
     let address = host.json("host show n1")["item"]["address"].take();
     format!("--server https://{} --ca n1/data/identity/ca.pem --token-file {name}", address.as_str().unwrap())
 }
 
 /// Adds a user with a role such as `operator --vm web`, and returns the CLI options to act as that user.
-pub fn user_options(dir: &TestDir, host: &Host, name: &str, role: &str) -> String {
+pub(crate) fn user_options(dir: &TestDir, host: &Host, name: &str, role: &str) -> String {
     host.ok(&format!("user add {name}"));
     host.ok(&format!("role grant {role} --user {name}"));
     token_options(dir, host, name, &host.ok(&format!("user token {name}")))
 }
 
 /// A site with the VM `web` and the template `base`.
-pub fn site_with_template(dir: &TestDir) -> Host {
+pub(crate) fn site_with_template(dir: &TestDir) -> Host {
     let host = dir.site("n1");
     host.ok("storage add one --shared ~/one");
     host.ok("vm create web --image writer.raw --firmware bios --memory 64MiB");

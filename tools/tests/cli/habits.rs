@@ -56,7 +56,7 @@ fn a_login_is_saved_privately_and_a_failed_one_changes_nothing() {
 }
 
 /// Runs `quorate` on a pseudo-terminal at which the user types `reply`, and returns the screen.
-pub fn on_terminal(dir: &TestDir, host: &Host, line: &str, reply: &str) -> String {
+pub(crate) fn on_terminal(dir: &TestDir, host: &Host, line: &str, reply: &str) -> String {
     let command = format!("{QUORATE} --socket {} {line}", host.socket().display());
     dir.sh(&format!("echo {reply} | script -qec '{command}' /dev/null || echo exit $?"))
 }

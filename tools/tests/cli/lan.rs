@@ -7,13 +7,13 @@ use nix::sched::{CloneFlags, setns, unshare};
 use crate::site::{Host, TestDir, until};
 
 /// Runs `work` on a thread in the network namespace of a host.
-pub fn inside<T: Send>(host: &str, work: impl FnOnce() -> T + Send) -> T {
+pub(crate) fn inside<T: Send>(host: &str, work: impl FnOnce() -> T + Send) -> T {
     let enter = || setns(File::open(format!("/run/netns/{host}")).unwrap(), CloneFlags::CLONE_NEWNET).unwrap();
     std::thread::scope(|scope| scope.spawn(|| (enter(), work()).1).join().unwrap())
 }
 
 /// Hosts at 10.0.0.1 and up, each with its address on the bridge `br0`. They have no cgroups, so guests can migrate.
-pub fn site<const N: usize>() -> ([Host; N], TestDir) {
+pub(crate) fn site<const N: usize>() -> ([Host; N], TestDir) {
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
     let dir = TestDir::new();
     dir.sh("mount --make-rprivate /; mkdir -p /run/netns; mount -t tmpfs none /run/netns; ip link set lo up
@@ -40,15 +40,15 @@ pub fn site<const N: usize>() -> ([Host; N], TestDir) {
 }
 
 /// The network and mount namespaces of a hostd. The latter has the mounts that keep its guest networks.
-pub struct Namespaces([File; 2]);
+pub(crate) struct Namespaces([File; 2]);
 
 impl Namespaces {
-    pub fn of(host: &Host) -> Namespaces {
+    pub(crate) fn of(host: &Host) -> Namespaces {
         Namespaces(["net", "mnt"].map(|kind| File::open(format!("/proc/{}/ns/{kind}", host.pid())).unwrap()))
     }
 
     /// Starts hostd again after it was killed, without waiting for its API.
-    pub fn respawn(&self, host: &mut Host) {
+    pub(crate) fn respawn(&self, host: &mut Host) {
         let enter = || {
             unshare(CloneFlags::CLONE_FS).unwrap();
             self.0.iter().for_each(|namespace| setns(namespace, CloneFlags::empty()).unwrap());

@@ -12,21 +12,21 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../jepsen/lab/domains");
+pub(crate) const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../jepsen/lab/domains");
 const TESTSITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/testsite.py");
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// The temporary directory of a test, in which all commands run.
-pub struct TestDir(TempDir);
+pub(crate) struct TestDir(TempDir);
 
-pub struct Host {
+pub(crate) struct Host {
     dir: PathBuf,
     name: String,
     pub process: Child,
 }
 
 #[track_caller]
-pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
     while !condition() {
         assert!(began.elapsed() < Duration::from_secs(90), "timed out waiting until: {what}");
@@ -43,7 +43,7 @@ fn run(command: &mut Command) -> Result<String, String> {
 
 impl TestDir {
     /// Creates the directory with `writer.raw`, a bootable guest disk.
-    pub fn new() -> TestDir {
+    pub(crate) fn new() -> TestDir {
         let dir = TestDir(tempfile::tempdir().unwrap());
         // Guests run as separate users and need access.
         fs::set_permissions(dir.0.path(), Permissions::from_mode(0o755)).unwrap();
@@ -54,40 +54,40 @@ impl TestDir {
         dir
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
     #[track_caller]
-    pub fn sh(&self, lines: &str) -> String {
+    pub(crate) fn sh(&self, lines: &str) -> String {
         run(Command::new("sh").args(["-ec", lines]).current_dir(self.0.path())).expect(lines)
     }
 
     /// The sizes of the volumes on all domains. Files that vanish during the scan are ignored.
-    pub fn volumes(&self) -> Vec<u64> {
+    pub(crate) fn volumes(&self) -> Vec<u64> {
         let found = self.sh("find . -path '*/vol/*' -printf '%s\\n' || true");
         found.lines().map(|bytes| bytes.parse().unwrap()).collect()
     }
 
     /// Starts a host that belongs to no site.
-    pub fn host(&self, name: &str) -> Host {
+    pub(crate) fn host(&self, name: &str) -> Host {
         self.host_at(name, "127.0.0.1:0")
     }
 
     /// The host runs in the calling thread's network namespace.
-    pub fn host_at(&self, name: &str, address: &str) -> Host {
+    pub(crate) fn host_at(&self, name: &str, address: &str) -> Host {
         self.configured_host(name, address, "")
     }
 
     /// A site that also serves oVirt's API, and the address of that API.
-    pub fn site_with_ovirt(&self, name: &str) -> (Host, String) {
+    pub(crate) fn site_with_ovirt(&self, name: &str) -> (Host, String) {
         let [address, ovirt] = [(); 2].map(|()| format!("127.0.0.1:{}", reserve_port()));
         let host = self.configured_host(name, &address, &format!("[ovirt]\nlisten = \"{ovirt}\""));
         host.init(&[]);
         (host, ovirt)
     }
 
-    pub fn configured_host(&self, name: &str, address: &str, settings: &str) -> Host {
+    pub(crate) fn configured_host(&self, name: &str, address: &str, settings: &str) -> Host {
         let home = self.path(name);
         run_with_port_lock(testsite("configure").arg(&home).args([address, settings]));
         let host = Host { dir: self.0.path().to_owned(), name: name.to_owned(), process: spawn(&home) };
@@ -96,21 +96,21 @@ impl TestDir {
     }
 
     /// For migration tests: both VMMs of a VM would share one cgroup on this machine, and the second would not start.
-    pub fn host_without_cgroups(&self, name: &str) -> Host {
+    pub(crate) fn host_without_cgroups(&self, name: &str) -> Host {
         self.sh(&format!("mkdir {name}; touch {name}/no-cgroups"));
         self.host(name)
     }
 
     /// A site that reads and writes its backup repositories every two seconds. It has no cgroups, because a standby VM
     /// has the id of its original.
-    pub fn fast_syncing_site(&self, name: &str) -> Host {
+    pub(crate) fn fast_syncing_site(&self, name: &str) -> Host {
         self.sh(&format!(
             "mkdir -p {name}; touch {name}/no-cgroups; echo QUORATE_TEST_SYNC_MS=2000 >{name}/environment"
         ));
         self.site(name)
     }
 
-    pub fn site(&self, name: &str) -> Host {
+    pub(crate) fn site(&self, name: &str) -> Host {
         let host = self.host(name);
         host.init(&[]);
         host
@@ -131,7 +131,7 @@ fn run_with_port_lock(command: &mut Command) -> String {
 }
 
 /// A port for TCP and UDP that no other test gets.
-pub fn reserve_port() -> u16 {
+pub(crate) fn reserve_port() -> u16 {
     run_with_port_lock(&mut testsite("reserve-port")).parse().unwrap()
 }
 
@@ -140,20 +140,20 @@ fn spawn(home: &Path) -> Child {
 }
 
 /// A small file system on a directory of the test. It is unmounted when dropped.
-pub struct TestMount(PathBuf);
+pub(crate) struct TestMount(PathBuf);
 
 impl TestMount {
-    pub fn image(dir: &TestDir, directory: &str, image: &str) -> TestMount {
+    pub(crate) fn image(dir: &TestDir, directory: &str, image: &str) -> TestMount {
         dir.sh(&format!("mount --mkdir -o loop {image} {directory}"));
         TestMount(dir.path(directory))
     }
 
-    pub fn tmpfs(dir: &TestDir, directory: &str, mib: u32) -> TestMount {
+    pub(crate) fn tmpfs(dir: &TestDir, directory: &str, mib: u32) -> TestMount {
         dir.sh(&format!("mount -t tmpfs -o size={mib}M,mode=755 quorate-test {directory}"));
         TestMount(dir.path(directory))
     }
 
-    pub fn free_mib(&self) -> u64 {
+    pub(crate) fn free_mib(&self) -> u64 {
         let stats = rustix::fs::statvfs(&self.0).unwrap();
         (stats.f_bavail * stats.f_frsize) >> 20
     }
@@ -171,28 +171,28 @@ impl Host {
     }
 
     #[track_caller]
-    pub fn init(&self, options: &[&str]) {
+    pub(crate) fn init(&self, options: &[&str]) {
         run(testsite("init").arg(self.home()).args(options)).unwrap();
     }
 
     #[track_caller]
-    pub fn join(&self, member: &Host) {
+    pub(crate) fn join(&self, member: &Host) {
         run(testsite("join").arg(self.home()).arg(member.home())).unwrap();
     }
 
-    pub fn socket(&self) -> PathBuf {
+    pub(crate) fn socket(&self) -> PathBuf {
         self.home().join("run/hostd.sock")
     }
 
     /// Builds a `quorate` command from `line`, in which `~` is the test directory.
-    pub fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(QUORATE);
         let line = line.replace('~', &self.dir.to_string_lossy());
         command.arg("--socket").arg(self.socket()).args(line.split(' ')).current_dir(&self.dir);
         command
     }
 
-    pub fn try_to(&self, line: &str) -> Result<String, String> {
+    pub(crate) fn try_to(&self, line: &str) -> Result<String, String> {
         run(&mut self.command(line))
     }
 
@@ -211,23 +211,23 @@ impl Host {
     }
 
     #[track_caller]
-    pub fn ok(&self, line: &str) -> String {
+    pub(crate) fn ok(&self, line: &str) -> String {
         self.try_after_merge(line, None).expect(line)
     }
 
     #[track_caller]
-    pub fn rejects(&self, line: &str, expected: &str) {
+    pub(crate) fn rejects(&self, line: &str, expected: &str) {
         let output = self.try_after_merge(line, Some(expected)).expect_err(line);
         assert!(output.contains(expected), "{line}: {output}");
     }
 
     #[track_caller]
-    pub fn json(&self, line: &str) -> Value {
+    pub(crate) fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.ok(&format!("-o json {line}"))).unwrap()
     }
 
     #[track_caller]
-    pub fn names(&self, noun: &str) -> Vec<String> {
+    pub(crate) fn names(&self, noun: &str) -> Vec<String> {
         let listed = self.json(&format!("{noun} list"));
         let mut names: Vec<_> =
             listed["items"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().to_owned()).collect();
@@ -237,7 +237,7 @@ impl Host {
 
     /// The content of a disk as a guest would read it; `disk` may be followed by options.
     #[track_caller]
-    pub fn content(&self, disk: &str) -> Vec<u8> {
+    pub(crate) fn content(&self, disk: &str) -> Vec<u8> {
         let path = self.dir.join("downloaded");
         self.when_idle(&format!("disk download {disk} downloaded"));
         (fs::read(&path).unwrap(), fs::remove_file(&path).unwrap()).0
@@ -245,21 +245,21 @@ impl Host {
 
     /// Runs a qemu-io command on a disk that no guest or job uses.
     #[track_caller]
-    pub fn qemu_io(&self, disk: &str, command: &str) {
+    pub(crate) fn qemu_io(&self, disk: &str, command: &str) {
         let shown = self.json(&format!("disk show {disk}"));
         let format = if shown["item"]["layers"][0]["allocation"] == "thin" { "qcow2" } else { "raw" };
         let paths = self.ok(&format!("disk paths {disk}"));
         run(Command::new("qemu-io").args(["-f", format, "-c", command, paths.lines().next().unwrap()])).expect(command);
     }
 
-    pub fn snapshots(&self, vm: &str) -> Vec<String> {
+    pub(crate) fn snapshots(&self, vm: &str) -> Vec<String> {
         let listed = self.json(&format!("snapshot list {vm}"));
         listed["items"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().to_owned()).collect()
     }
 
     /// Repeats a command while a background job, such as a cleanup, is in its way.
     #[track_caller]
-    pub fn when_idle(&self, line: &str) -> String {
+    pub(crate) fn when_idle(&self, line: &str) -> String {
         let mut result = Err(String::new());
         until(line, || {
             result = self.try_to(line);
@@ -274,7 +274,7 @@ impl Host {
 
     /// Waits until this host has applied every acknowledged write. Reads and token checks use a host's own state.
     #[track_caller]
-    pub fn catch_up(&self) {
+    pub(crate) fn catch_up(&self) {
         let mut curl = Command::new("curl");
         curl.args(["-sSf", "--unix-socket"]).arg(self.socket()).arg("http://hostd/v1/spm?consistency=linearizable");
         until("the host has caught up", || run(&mut curl).is_ok());
@@ -282,7 +282,7 @@ impl Host {
 
     /// The problem with which the API rejects a request.
     #[track_caller]
-    pub fn problem(&self, method: &str, path: &str, body: &Value) -> Value {
+    pub(crate) fn problem(&self, method: &str, path: &str, body: &Value) -> Value {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "-X", method, "--json", &body.to_string(), "--unix-socket"]).arg(self.socket());
         let response = run(curl.arg(format!("http://hostd{path}"))).unwrap();
@@ -293,14 +293,14 @@ impl Host {
 
     /// Detaches and removes a domain.
     #[track_caller]
-    pub fn release_domain(&self, domain: &str) {
+    pub(crate) fn release_domain(&self, domain: &str) {
         self.when_idle(&format!("storage detach {domain}"));
         self.ok(&format!("storage remove {domain}"));
     }
 
     /// Runs `qemu-img check` on each volume of a disk that no guest writes. Returns the number of volumes.
     #[track_caller]
-    pub fn check(&self, disk: &str) -> usize {
+    pub(crate) fn check(&self, disk: &str) -> usize {
         let paths = self.ok(&format!("disk paths {disk}"));
         for path in paths.lines() {
             let output = run(Command::new("qemu-img").args(["check", path]));
@@ -313,7 +313,7 @@ impl Host {
     }
 
     /// Lets lease expiry fence this host: a mock `quorate-watchdog` reports an armed device, and the clock is trusted.
-    pub fn enable_lease_fencing(&mut self) {
+    pub(crate) fn enable_lease_fencing(&mut self) {
         let home = self.home();
         let listener = UnixListener::bind(home.join("run/watchdog.sock")).unwrap();
         std::thread::spawn(move || {
@@ -336,39 +336,39 @@ impl Host {
 
     /// What a command prints to standard error, where warnings go.
     #[track_caller]
-    pub fn warnings(&self, line: &str) -> String {
+    pub(crate) fn warnings(&self, line: &str) -> String {
         let output = self.command(line).output().unwrap();
         let warnings = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{line}: {warnings}");
         warnings
     }
 
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.process.id()
     }
 
-    pub fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.process), signal).unwrap();
     }
 
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.process.kill().and_then(|()| self.process.wait()).unwrap();
     }
 
     /// Starts hostd again after it has exited, without waiting for its API.
-    pub fn respawn(&mut self) {
+    pub(crate) fn respawn(&mut self) {
         self.process = spawn(&self.home());
     }
 
     /// Copies the data directory to `name` in the test directory, while hostd is down.
-    pub fn save_state(&mut self, name: &str) {
+    pub(crate) fn save_state(&mut self, name: &str) {
         self.kill();
         run(Command::new("cp").args(["-a", &format!("{}/data", self.name), name]).current_dir(&self.dir)).unwrap();
         self.restart();
     }
 
     /// Puts back what [`Host::save_state`] copied, and leaves hostd down.
-    pub fn restore_state(&mut self, name: &str) {
+    pub(crate) fn restore_state(&mut self, name: &str) {
         self.kill();
         let data = self.home().join("data");
         fs::remove_dir_all(&data).and_then(|()| fs::rename(self.dir.join(name), &data)).unwrap();
@@ -376,7 +376,7 @@ impl Host {
     }
 
     /// Runs `quorate site recover` and starts hostd. Returns what the command printed.
-    pub fn recover(&mut self) -> String {
+    pub(crate) fn recover(&mut self) -> String {
         self.kill();
         let line = format!("site recover --data-dir ~/{}/data --all-other-hosts-are-off", self.name);
         let mut printed = String::new();
@@ -389,7 +389,7 @@ impl Host {
     }
 
     /// The restarted host may serve an older state, because it saves its commit index late; see [`Host::catch_up`].
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.kill();
         until("hostd is back", || {
             // Respawn after each exit, as systemd would.

@@ -19,7 +19,7 @@ fn command(dir: &TestDir, line: &str) -> Command {
 }
 
 /// Standard output on success, else standard error.
-pub fn workstation(dir: &TestDir, line: &str, input: &str) -> Result<String, String> {
+pub(crate) fn workstation(dir: &TestDir, line: &str, input: &str) -> Result<String, String> {
     let mut child = command(dir, line).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();

@@ -9,38 +9,38 @@ use crate::sample::Sample;
 /// The error of a side that this machine cannot run. The table shows the reason.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Skipped(pub String);
+pub(crate) struct Skipped(pub String);
 
 /// One implementation under the load of a case.
-pub struct Side {
+pub(crate) struct Side {
     name: &'static str,
     /// Sets up a new device, loads it for about the given time, and verifies the result.
     measure: Box<dyn Fn(Duration) -> Result<Sample>>,
 }
 
 impl Side {
-    pub fn new(name: &'static str, measure: impl Fn(Duration) -> Result<Sample> + 'static) -> Self {
+    pub(crate) fn new(name: &'static str, measure: impl Fn(Duration) -> Result<Sample> + 'static) -> Self {
         Self { name, measure: Box::new(measure) }
     }
 }
 
-pub struct Case {
+pub(crate) struct Case {
     pub name: String,
     pub vmm: Side,
     pub peers: Vec<Side>,
 }
 
 /// One sample per round, or the reason why the side was skipped.
-pub type Rounds = Result<Vec<Sample>, String>;
+pub(crate) type Rounds = Result<Vec<Sample>, String>;
 
-pub struct CaseResult {
+pub(crate) struct CaseResult {
     pub name: String,
     pub vmm: Rounds,
     pub peers: Vec<(&'static str, Rounds)>,
 }
 
 impl Case {
-    pub fn run(&self, rounds: u32, duration: Duration) -> Result<CaseResult> {
+    pub(crate) fn run(&self, rounds: u32, duration: Duration) -> Result<CaseResult> {
         let all = std::iter::once(&self.vmm).chain(&self.peers);
         let mut sides: Vec<(&Side, Rounds)> = all.map(|side| (side, Ok(Vec::new()))).collect();
         for round in 1..=rounds {

@@ -28,7 +28,7 @@ impl VirtioInterrupt for Interrupts {
 }
 
 /// Activates `device` with the given device features. `rings` are in queue order.
-pub fn activate(device: &dyn VirtioDevice, ram: &Ram, rings: &[&Ring], features: u64) -> Result<()> {
+pub(crate) fn activate(device: &dyn VirtioDevice, ram: &Ram, rings: &[&Ring], features: u64) -> Result<()> {
     let missing = features & !device.features();
     ensure!(missing == 0, "the device does not offer the features {missing:#x}");
     let (mut queues, mut interrupts) = (Vec::new(), Vec::new());

@@ -50,7 +50,7 @@ enum Transport {
 /// The source memory of the running case. It is kept between runs, because filling it takes longer than a run.
 type Source = Rc<RefCell<Option<(Content, GuestMemory)>>>;
 
-pub fn cases(bytes: u64) -> Vec<Case> {
+pub(crate) fn cases(bytes: u64) -> Vec<Case> {
     use Transport::{Direct, Relay, Tls};
     let (one, two) = (Direct(1, Compression::None), Direct(2, Compression::None));
     let cases = [

@@ -17,9 +17,9 @@ use vmm_sys_util::eventfd::{EFD_CLOEXEC, EFD_NONBLOCK, EventFd};
 
 use crate::ram::Ram;
 
-pub const RING_FEATURES: u64 =
+pub(crate) const RING_FEATURES: u64 =
     1 << VIRTIO_F_VERSION_1 | 1 << VIRTIO_RING_F_INDIRECT_DESC | 1 << VIRTIO_RING_F_EVENT_IDX;
-pub const RING_SIZE: u16 = 256;
+pub(crate) const RING_SIZE: u16 = 256;
 const ENTRIES: u64 = RING_SIZE as u64;
 const DESCRIPTOR_BYTES: u64 = 16;
 const MAX_CHAIN_BUFFERS: u64 = 32;
@@ -27,14 +27,14 @@ const MAX_CHAIN_BUFFERS: u64 = 32;
 const TIMEOUT_MS: i32 = 60_000;
 
 #[derive(Clone, Copy)]
-pub struct Buffer {
+pub(crate) struct Buffer {
     pub address: u64,
     pub len: u32,
     /// Whether the device writes it.
     pub writable: bool,
 }
 
-pub struct Ring<'a> {
+pub(crate) struct Ring<'a> {
     ram: &'a Ram,
     pub descriptors: u64,
     pub avail: u64,
@@ -51,7 +51,7 @@ pub struct Ring<'a> {
 }
 
 impl<'a> Ring<'a> {
-    pub fn new(ram: &'a Ram) -> Result<Self> {
+    pub(crate) fn new(ram: &'a Ram) -> Result<Self> {
         let event = || EventFd::new(EFD_NONBLOCK | EFD_CLOEXEC);
         let (kick, interrupt, epoll) = (event()?, event()?, Epoll::new()?);
         let edge = EpollEvent::new(EventSet::IN | EventSet::EDGE_TRIGGERED, 0);
@@ -73,7 +73,7 @@ impl<'a> Ring<'a> {
 
     /// Adds a chain, which the device sees after [`publish`](Self::publish). As in Linux, a chain of several buffers
     /// is indirect.
-    pub fn add(&mut self, head: u16, buffers: &[Buffer]) {
+    pub(crate) fn add(&mut self, head: u16, buffers: &[Buffer]) {
         assert!(head < RING_SIZE && buffers.len() as u64 <= MAX_CHAIN_BUFFERS);
         let describe = |buffer: &Buffer, next: Option<u16>| {
             let flags = u32::from(buffer.writable) * VRING_DESC_F_WRITE + u32::from(next.is_some()) * VRING_DESC_F_NEXT;
@@ -95,7 +95,7 @@ impl<'a> Ring<'a> {
     }
 
     /// Makes the added chains available, and kicks the device if it is waiting for one of them.
-    pub fn publish(&mut self) -> Result<()> {
+    pub(crate) fn publish(&mut self) -> Result<()> {
         let (new, old) = (self.next_avail, std::mem::replace(&mut self.published, self.next_avail));
         self.ram.index(self.avail + 2).store(new, Ordering::Release);
         fence(Ordering::SeqCst);
@@ -107,12 +107,12 @@ impl<'a> Ring<'a> {
     }
 
     /// The number of chains that were added since the last [`publish`](Self::publish).
-    pub fn unpublished(&self) -> u16 {
+    pub(crate) fn unpublished(&self) -> u16 {
         self.next_avail.wrapping_sub(self.published)
     }
 
     /// The head and written length of the next completed chain. Sleeps until there is one.
-    pub fn next_used(&mut self) -> Result<(u16, u32)> {
+    pub(crate) fn next_used(&mut self) -> Result<(u16, u32)> {
         if self.completed() == 0 {
             self.wait()?;
         }
@@ -124,7 +124,7 @@ impl<'a> Ring<'a> {
     }
 
     /// The number of chains that [`next_used`](Self::next_used) returns without sleeping.
-    pub fn completed(&self) -> u16 {
+    pub(crate) fn completed(&self) -> u16 {
         self.ram.index(self.used + 2).load(Ordering::Acquire).wrapping_sub(self.next_used)
     }
 

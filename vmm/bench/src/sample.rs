@@ -8,7 +8,7 @@ use nix::time::ClockId;
 use nix::unistd::Pid;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Sample {
+pub(crate) struct Sample {
     pub per_second: f64,
     /// NaN if the side has no latency to measure.
     pub p99_us: f64,
@@ -24,7 +24,7 @@ impl fmt::Display for Sample {
 
 /// The threads whose CPU time counts as the device's. A process includes its io_uring and vhost workers.
 #[derive(Clone, Copy)]
-pub enum DeviceThreads {
+pub(crate) enum DeviceThreads {
     /// All threads of this process except the calling one, which is the driver.
     OtherThreads,
     Process(Pid),
@@ -44,7 +44,7 @@ impl DeviceThreads {
 }
 
 /// Collects the requests of one run.
-pub struct Recorder {
+pub(crate) struct Recorder {
     device: DeviceThreads,
     started: Instant,
     cpu_at_start: Duration,
@@ -53,30 +53,30 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    pub fn start(device: DeviceThreads) -> Result<Self> {
+    pub(crate) fn start(device: DeviceThreads) -> Result<Self> {
         let cpu_at_start = device.cpu_time()?;
         Ok(Self { device, started: Instant::now(), cpu_at_start, requests: 0, latencies_ns: Vec::new() })
     }
 
     /// Counts a completed request. Without a latency it does not affect the p99.
-    pub fn record(&mut self, latency: Option<Duration>) {
+    pub(crate) fn record(&mut self, latency: Option<Duration>) {
         self.requests += 1;
         self.latencies_ns.extend(latency.map(|latency| u32::try_from(latency.as_nanos()).unwrap_or(u32::MAX)));
     }
 
-    pub fn requests(&self) -> u64 {
+    pub(crate) fn requests(&self) -> u64 {
         self.requests
     }
 
     /// Runs `work` without counting its duration. The device must be idle.
-    pub fn untimed<T>(&mut self, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn untimed<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let paused = Instant::now();
         let result = work();
         self.started += paused.elapsed();
         result
     }
 
-    pub fn finish(mut self) -> Result<Sample> {
+    pub(crate) fn finish(mut self) -> Result<Sample> {
         let elapsed = self.started.elapsed();
         let cpu = self.device.cpu_time()?.saturating_sub(self.cpu_at_start);
         ensure!(self.requests > 0, "no request completed");

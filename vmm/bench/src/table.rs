@@ -8,7 +8,7 @@ const HEADER: [&str; 11] =
     ["case", "peer", "vmm /s", "peer /s", "ratio", "vmm p99 µs", "peer", "ratio", "vmm CPU µs", "peer", "ratio"];
 const COLUMNS: [fn(&Sample) -> f64; 3] = [|s| s.per_second, |s| s.p99_us, |s| s.cpu_us];
 
-pub fn render(results: &[CaseResult]) -> String {
+pub(crate) fn render(results: &[CaseResult]) -> String {
     let mut rows = vec![HEADER.map(str::to_owned).to_vec()];
     let mut skipped = String::new();
     for CaseResult { name, vmm, peers } in results {

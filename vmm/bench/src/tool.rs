@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use crate::case::Skipped;
 
 /// Starts a program. If it is not installed, the error is [`Skipped`].
-pub fn spawn(command: &mut Command) -> Result<Child> {
+pub(crate) fn spawn(command: &mut Command) -> Result<Child> {
     let program = command.get_program().display().to_string();
     match command.spawn() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -19,7 +19,7 @@ pub fn spawn(command: &mut Command) -> Result<Child> {
 }
 
 /// Runs a program and returns its stdout.
-pub fn run(command: &mut Command) -> Result<Vec<u8>> {
+pub(crate) fn run(command: &mut Command) -> Result<Vec<u8>> {
     let output = spawn(command.stdout(Stdio::piped()))?.wait_with_output()?;
     ensure!(output.status.success(), "{command:?}: {}\n{}", output.status, String::from_utf8_lossy(&output.stdout));
     Ok(output.stdout)

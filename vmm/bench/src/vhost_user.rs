@@ -29,7 +29,7 @@ enum Request {
 }
 
 /// Starts `ring` as queue 0 with the given device features. The backend serves it until `socket` is closed.
-pub fn activate(socket: &UnixStream, ram: &Ram, ring: &Ring, features: u64) -> Result<()> {
+pub(crate) fn activate(socket: &UnixStream, ram: &Ram, ring: &Ring, features: u64) -> Result<()> {
     let features = features | RING_FEATURES;
     let missing = features & !get_features(socket)?;
     ensure!(missing == 0, "the vhost-user backend does not offer the features {missing:#x}");

@@ -33,7 +33,7 @@ pub(crate) struct HotplugSlots {
 
 impl HotplugSlots {
     /// `None` if the guest cannot grow.
-    pub fn of(config: &VmmConfig, layout: &Layout) -> Option<Self> {
+    pub(crate) fn of(config: &VmmConfig, layout: &Layout) -> Option<Self> {
         let slots = Self { start_vcpus: config.vcpus, max_vcpus: config.max_vcpus(), area: layout.hotplug_area() };
         (slots.max_vcpus > slots.start_vcpus || slots.area.is_some()).then_some(slots)
     }

@@ -63,7 +63,7 @@ pub(super) mod tests {
         Tables::of_version(&Machine { has_screen: true, has_tpm: true, has_lines: true, ..direct }, version)
     }
 
-    pub fn run(directory: &Path, program: &str, arguments: &[&str]) -> String {
+    pub(crate) fn run(directory: &Path, program: &str, arguments: &[&str]) -> String {
         let output = Command::new(program).args(arguments).current_dir(directory).output().unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(output.status.success(), "{program} {arguments:?}: {text}");
@@ -71,7 +71,7 @@ pub(super) mod tests {
     }
 
     /// Disassembles and recompiles each table, and returns their names.
-    pub fn compile(directory: &Path, tables: Tables) -> Vec<String> {
+    pub(crate) fn compile(directory: &Path, tables: Tables) -> Vec<String> {
         let (ranges, bytes) = (tables.summed.clone(), tables.at(0x1000));
         let mut names = Vec::new();
         for table in ranges.into_iter().map(|range| &bytes[range]) {

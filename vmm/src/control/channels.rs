@@ -19,7 +19,7 @@ pub(super) struct ChannelKeys(Mutex<Option<(u64, Identity)>>);
 
 impl ChannelKeys {
     /// Returns the public key for a migration. The first request creates the pair.
-    pub fn public_key(&self, migration: u64) -> Result<ChannelKey, Rejection> {
+    pub(crate) fn public_key(&self, migration: u64) -> Result<ChannelKey, Rejection> {
         let identity = self.identity(migration).map_or_else(Identity::generate, Ok);
         let identity =
             identity.map_err(|error| (ErrorCode::Failed, format!("cannot create a channel key: {error}")))?;
@@ -33,7 +33,7 @@ impl ChannelKeys {
     }
 
     /// Combines the sockets of a request with the keys of their migration.
-    pub fn channels(
+    pub(crate) fn channels(
         &self,
         migration: u64,
         peer_key: ChannelKey,

@@ -19,7 +19,7 @@ pub(super) struct DumpStream {
 }
 
 impl DumpStream {
-    pub fn begin(control: &Arc<Control>) -> Result<Self, (ErrorCode, String)> {
+    pub(crate) fn begin(control: &Arc<Control>) -> Result<Self, (ErrorCode, String)> {
         let not_now = |message: &str| (ErrorCode::NotNow, message.to_owned());
         let running = control.running.get().ok_or_else(|| not_now("the VMM is still starting"))?;
         control.check_devices_mutable(running).map_err(|_| not_now(&DumpError::Aborted.to_string()))?;
@@ -35,7 +35,7 @@ impl DumpStream {
         Ok(Self { session, parts: machine.parts, control: Arc::clone(control) })
     }
 
-    pub fn serve(self, socket: &UnixStream) -> io::Result<String> {
+    pub(crate) fn serve(self, socket: &UnixStream) -> io::Result<String> {
         let result = self.session.run(&self.parts, socket);
         if self.control.running.get().is_some_and(|running| running.gate.is_open()) {
             self.control.notify(Notice::Resumed);

@@ -33,19 +33,19 @@ struct State {
 }
 
 impl ResizeRequests {
-    pub fn new(config: &VmmConfig) -> Self {
+    pub(crate) fn new(config: &VmmConfig) -> Self {
         Self { limits: SizeLimits::of(config), state: Mutex::default(), finished: Condvar::new() }
     }
 
-    pub fn size(&self) -> GuestSize {
+    pub(crate) fn size(&self) -> GuestSize {
         self.limits.total(&locked(&self.state).present)
     }
 
-    pub fn set_present(&self, present: Hotplugged) {
+    pub(crate) fn set_present(&self, present: Hotplugged) {
         locked(&self.state).present = present;
     }
 
-    pub fn planned(&self) -> Option<Hotplugged> {
+    pub(crate) fn planned(&self) -> Option<Hotplugged> {
         locked(&self.state).planned.clone()
     }
 

@@ -17,7 +17,7 @@ const V3: CpuModel = CpuModel::X86_64V3;
 const HIGHEST: CpuModel = CpuModel::X86_64V4R7;
 
 /// The leaves that KVM supports on a host with the features of the highest model and little else.
-pub fn host(vendor: &str) -> Leaves {
+pub(crate) fn host(vendor: &str) -> Leaves {
     let mut leaves = Leaves::default();
     let dwords: Vec<u32> = vendor.as_bytes().as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
     *leaves.entry(0, 0) = Leaf { eax: 0x1c, ebx: dwords[0], edx: dwords[1], ecx: dwords[2], ..Leaf::zero(0, 0) };

@@ -16,5 +16,5 @@ pub mod vga;
 pub mod watchdog;
 pub mod xhci;
 
-#[cfg(feature = "fuzzing")]
+#[cfg(any(test, feature = "fuzzing"))]
 pub use vfio::exercise::{exercise as exercise_vfio, sample as vfio_sample};

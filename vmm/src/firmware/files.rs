@@ -24,12 +24,12 @@ use crate::smbios::{self, Board};
 
 mod key {
     //! Numbered fw_cfg items (QEMU's `include/standard-headers/linux/qemu_fw_cfg.h`). Other keys read as zeros.
-    pub const SIGNATURE: u16 = 0x00;
-    pub const ID: u16 = 0x01;
-    pub const UUID: u16 = 0x02;
-    pub const PROCESSORS: u16 = 0x05;
-    pub const PROCESSORS_MAX: u16 = 0x0f;
-    pub const IRQ0_OVERRIDE: u16 = 0x8002;
+    pub(crate) const SIGNATURE: u16 = 0x00;
+    pub(crate) const ID: u16 = 0x01;
+    pub(crate) const UUID: u16 = 0x02;
+    pub(crate) const PROCESSORS: u16 = 0x05;
+    pub(crate) const PROCESSORS_MAX: u16 = 0x0f;
+    pub(crate) const IRQ0_OVERRIDE: u16 = 0x8002;
 }
 
 /// Feature bits: the port and DMA interfaces.

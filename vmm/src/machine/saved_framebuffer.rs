@@ -12,15 +12,15 @@ use flate2::write::ZlibEncoder;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh64::xxh64;
 
-pub const PIECE_BYTES: usize = 64 << 10;
+pub(crate) const PIECE_BYTES: usize = 64 << 10;
 
 /// Compressed pieces, by index.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedPicture(BTreeMap<usize, String>);
+pub(crate) struct SavedPicture(BTreeMap<usize, String>);
 
 impl SavedPicture {
     /// Decompresses each piece. Yields `None` for one that is corrupt or whose index is not below `pieces`.
-    pub fn pieces(&self, pieces: usize) -> impl Iterator<Item = Option<(usize, Vec<u8>)>> {
+    pub(crate) fn pieces(&self, pieces: usize) -> impl Iterator<Item = Option<(usize, Vec<u8>)>> {
         self.0.iter().map(move |(number, text)| {
             let packed = BASE64.decode(text).ok().filter(|_| *number < pieces)?;
             let mut piece = Vec::new();
@@ -32,11 +32,11 @@ impl SavedPicture {
 
 /// The pieces compressed so far, each with the checksum of its input.
 #[derive(Default)]
-pub struct CompressedPieces(BTreeMap<usize, (u64, String)>);
+pub(crate) struct CompressedPieces(BTreeMap<usize, (u64, String)>);
 
 impl CompressedPieces {
     /// Updates a piece, compressing it only if it has changed.
-    pub fn look(&mut self, number: usize, piece: &[u8]) {
+    pub(crate) fn look(&mut self, number: usize, piece: &[u8]) {
         if piece.iter().all(|byte| *byte == 0) {
             self.0.remove(&number);
             return;
@@ -51,7 +51,7 @@ impl CompressedPieces {
         self.0.insert(number, (checksum, BASE64.encode(packed.finish().unwrap_or_default())));
     }
 
-    pub fn into_saved(self) -> SavedPicture {
+    pub(crate) fn into_saved(self) -> SavedPicture {
         SavedPicture(self.0.into_iter().map(|(number, (_, text))| (number, text)).collect())
     }
 }

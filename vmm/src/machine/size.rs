@@ -58,7 +58,7 @@ pub(crate) struct SizeLimits {
 }
 
 impl SizeLimits {
-    pub fn of(config: &VmmConfig) -> Self {
+    pub(crate) fn of(config: &VmmConfig) -> Self {
         Self {
             start: GuestSize { vcpus: config.vcpus, memory_bytes: config.memory_bytes },
             max: GuestSize { vcpus: config.max_vcpus(), memory_bytes: config.max_memory_bytes() },
@@ -67,7 +67,7 @@ impl SizeLimits {
         }
     }
 
-    pub fn total(&self, added: &Hotplugged) -> GuestSize {
+    pub(crate) fn total(&self, added: &Hotplugged) -> GuestSize {
         GuestSize {
             vcpus: self.start.vcpus.saturating_add(added.vcpus),
             memory_bytes: self.start.memory_bytes.saturating_add(added.memory_bytes()),
@@ -75,7 +75,7 @@ impl SizeLimits {
     }
 
     /// Extends `present` by vCPUs and at most one DIMM, so that the guest has at least the `requested` size.
-    pub fn plan(&self, present: &Hotplugged, requested: GuestSize) -> Result<Hotplugged, SizeError> {
+    pub(crate) fn plan(&self, present: &Hotplugged, requested: GuestSize) -> Result<Hotplugged, SizeError> {
         let (total, mut planned) = (self.total(present), present.clone());
         planned.vcpus += requested.vcpus.saturating_sub(total.vcpus);
         if requested.memory_bytes > total.memory_bytes {
@@ -85,7 +85,7 @@ impl SizeLimits {
     }
 
     /// Validates a plan, or the untrusted resources of a saved guest.
-    pub fn check(&self, added: &Hotplugged) -> Result<(), SizeError> {
+    pub(crate) fn check(&self, added: &Hotplugged) -> Result<(), SizeError> {
         if let Some(conflict) = self.vcpu_conflict.filter(|_| added.vcpus > 0) {
             return Err(SizeError::Unsupported { resource: "vCPUs", conflict });
         }
@@ -119,7 +119,7 @@ pub(crate) mod tests {
     const MIB: u64 = 1 << 20;
 
     /// A guest that can grow from 1 to 4 vCPUs, and from 512 MiB to 4 GiB.
-    pub fn config() -> VmmConfig {
+    pub(crate) fn config() -> VmmConfig {
         let id = "6f2d1a34-5b1c-4f0e-9d3a-0a4f5e7b8c9d";
         let config = json!({
             "vm": id, "name": "web1", "epoch": 1, "machine": "q-uefi-3", "identity": {"uuid": id},
@@ -130,7 +130,7 @@ pub(crate) mod tests {
         VmmConfig::parse(config.to_string().as_bytes()).unwrap()
     }
 
-    pub fn size(vcpus: u16, mib: u64) -> GuestSize {
+    pub(crate) fn size(vcpus: u16, mib: u64) -> GuestSize {
         GuestSize { vcpus, memory_bytes: mib * MIB }
     }
 

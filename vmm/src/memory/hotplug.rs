@@ -20,7 +20,7 @@ pub(crate) struct HotplugArea {
 
 impl HotplugArea {
     /// Maps the area, and appends it to `memory`.
-    pub fn add(memory: &mut GuestMemory, window: Window, is_mergeable: bool) -> Result<Self, MemoryError> {
+    pub(crate) fn add(memory: &mut GuestMemory, window: Window, is_mergeable: bool) -> Result<Self, MemoryError> {
         let failed = |source| MemoryError::Map { bytes: window.size, source };
         let mut region = aligned::map(GuestAddress(window.base), window.size as usize).map_err(failed)?;
         release_bitmap(&mut region);
@@ -30,13 +30,13 @@ impl HotplugArea {
         Ok(area)
     }
 
-    pub fn region(&self) -> &GuestRegion {
+    pub(crate) fn region(&self) -> &GuestRegion {
         &self.region
     }
 
     /// Gives the first `bytes` the properties of the other RAM. The rest stays a separate mapping, so stray DMA into it
     /// counts as overhead.
-    pub fn advise_dimms(&self, bytes: u64) {
+    pub(crate) fn advise_dimms(&self, bytes: u64) {
         self.advise(bytes, Advice::LinuxHugepage);
         if self.is_mergeable {
             self.advise(bytes, Advice::LinuxMergeable);

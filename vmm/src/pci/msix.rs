@@ -35,7 +35,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    pub const RESET: Self = Self { address: 0, data: 0, control: VECTOR_MASKED };
+    pub(crate) const RESET: Self = Self { address: 0, data: 0, control: VECTOR_MASKED };
 }
 
 /// The MSI-X state of a function.

@@ -21,28 +21,28 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
-    pub fn of(config: &VmmConfig) -> Self {
+    pub(crate) fn of(config: &VmmConfig) -> Self {
         Self { is_version_2: config.machine.is_version_2(), is_transitional: config.virtio_transitional }
     }
 
-    pub fn has_intx(self) -> bool {
+    pub(crate) fn has_intx(self) -> bool {
         self.is_version_2 || self.is_transitional
     }
 
-    pub fn max_ports(self) -> u8 {
+    pub(crate) fn max_ports(self) -> u8 {
         if self.is_version_2 { MAX_SLOTS_VERSION_2 } else { MAX_SLOTS }
     }
 
     /// The number of root ports of a guest that boots with devices in `slots`. Empty ports slow down firmware and the
     /// guest's PCI scan, so most guests get few.
-    pub fn ports_for(self, slots: &[u8]) -> u8 {
+    pub(crate) fn ports_for(self, slots: &[u8]) -> u8 {
         let is_large = slots.len() > MAX_DEVICES_WITH_FEW_PORTS || slots.iter().any(|slot| *slot >= MAX_SLOTS);
         if is_large { self.max_ports() } else { MAX_SLOTS }
     }
 
     /// The address of a slot's root port. Addresses ascend with the slot, so firmware gives slot n the bus n + 1 in
     /// both versions and with any number of ports. Guests derive interface names from that number.
-    pub fn port_address(self, slot: u8) -> PciAddress {
+    pub(crate) fn port_address(self, slot: u8) -> PciAddress {
         let (offset, function) = match self.is_version_2 {
             true => (slot / FUNCTIONS_PER_DEVICE, slot % FUNCTIONS_PER_DEVICE),
             false => (slot, 0),

@@ -52,17 +52,17 @@ const LINK_ACTIVE: u16 = 1 << 13;
 
 mod msi {
     //! MSI with a 64-bit address and a mask, one vector. Offsets count from the capability.
-    pub const CAPABILITY_ID: u8 = 0x05;
-    pub const CONTROL: u16 = 0x02;
-    pub const ENABLE: u16 = 1 << 0;
-    pub const IS_64_BIT: u16 = 1 << 7;
-    pub const MASKABLE: u16 = 1 << 8;
-    pub const ADDRESS: u16 = 0x04;
-    pub const ADDRESS_HIGH: u16 = 0x08;
-    pub const DATA: u16 = 0x0c;
-    pub const MASK: u16 = 0x10;
-    pub const PENDING: u16 = 0x14;
-    pub const BODY_BYTES: usize = 0x16;
+    pub(crate) const CAPABILITY_ID: u8 = 0x05;
+    pub(crate) const CONTROL: u16 = 0x02;
+    pub(crate) const ENABLE: u16 = 1 << 0;
+    pub(crate) const IS_64_BIT: u16 = 1 << 7;
+    pub(crate) const MASKABLE: u16 = 1 << 8;
+    pub(crate) const ADDRESS: u16 = 0x04;
+    pub(crate) const ADDRESS_HIGH: u16 = 0x08;
+    pub(crate) const DATA: u16 = 0x0c;
+    pub(crate) const MASK: u16 = 0x10;
+    pub(crate) const PENDING: u16 = 0x14;
+    pub(crate) const BODY_BYTES: usize = 0x16;
 }
 
 /// A root port and the device in its slot.

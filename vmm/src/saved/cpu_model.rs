@@ -232,7 +232,7 @@ pub(super) mod tests {
     }
 
     /// A CPU with a few features.
-    pub fn processor() -> Leaves {
+    pub(crate) fn processor() -> Leaves {
         let word = |text: &[u8; 4]| u32::from_le_bytes(*text);
         Leaves(vec![
             leaf(0, 0, [0xd, word(b"Genu"), word(b"ntel"), word(b"ineI")]),

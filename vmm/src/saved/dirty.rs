@@ -33,20 +33,20 @@ pub(super) struct PageSet {
 }
 
 impl PageSet {
-    pub fn new(base: u64, pages: u64) -> Self {
+    pub(crate) fn new(base: u64, pages: u64) -> Self {
         Self { base, pages, bits: vec![0; pages.div_ceil(PAGES_PER_WORD) as usize] }
     }
 
     /// One empty set per region, for the part of it that is RAM.
-    pub fn of_ram(vm: &KvmVm, memory: &GuestMemory) -> Vec<Self> {
+    pub(crate) fn of_ram(vm: &KvmVm, memory: &GuestMemory) -> Vec<Self> {
         vm.ram(memory).iter().map(|range| Self::new(range.base, range.size / PAGE_BYTES)).collect()
     }
 
-    pub fn full(region: &GuestRegion) -> Self {
+    pub(crate) fn full(region: &GuestRegion) -> Self {
         Self::new(region.start_addr().raw_value(), region.len() / PAGE_BYTES).filled()
     }
 
-    pub fn filled(mut self) -> Self {
+    pub(crate) fn filled(mut self) -> Self {
         self.add(&vec![u64::MAX; self.bits.len()]);
         self
     }
@@ -62,7 +62,7 @@ impl PageSet {
         }
     }
 
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         count(&self.bits)
     }
 
@@ -95,7 +95,7 @@ impl PageSet {
     }
 
     /// Returns the pages in ascending runs of at most `most` pages.
-    pub fn into_runs(mut self, most: u64) -> impl Iterator<Item = PageRun> {
+    pub(crate) fn into_runs(mut self, most: u64) -> impl Iterator<Item = PageRun> {
         let mut cursor = 0;
         std::iter::from_fn(move || {
             let (first, pages) = self.take_run(cursor, most)?;

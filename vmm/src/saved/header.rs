@@ -257,7 +257,7 @@ pub(super) mod tests {
         DeviceShape::Nic(NicShape { mac: MacAddr::new(2, 0, 0, 0, 0, last), mtu })
     }
 
-    pub fn here() -> Destination {
+    pub(crate) fn here() -> Destination {
         let cpuid = processor();
         Destination {
             shape: Shape {
@@ -284,7 +284,7 @@ pub(super) mod tests {
     }
 
     /// The header of a guest that matches [`here`].
-    pub fn header() -> Header {
+    pub(crate) fn header() -> Header {
         let Destination { shape, host, cpuid, tsc_khz, .. } = here();
         Header { shape, host, cpuid, tsc_khz, payloads: PayloadKind::versions(|_| true) }
     }

@@ -19,13 +19,13 @@ pub(super) fn sent_by<W: Write>(writer: &GuestWriter<W>) -> SendTotals {
 }
 
 impl<W: Write> Output<W> {
-    pub fn sent(&self) -> SendTotals {
+    pub(crate) fn sent(&self) -> SendTotals {
         sent_by(&self.writer) + self.senders.as_ref().map(Senders::sent).unwrap_or_default()
     }
 
     /// Sends and flushes a round. `step` is called often, with the pages of the round that are done and the totals of
     /// the save. Its error aborts the round.
-    pub fn send(
+    pub(crate) fn send(
         &mut self,
         round: &Arc<Round>,
         mut step: impl FnMut(u64, SendTotals) -> Result<(), SaveError>,

@@ -34,7 +34,7 @@ pub(super) struct Share {
 }
 
 impl Share {
-    pub const ALL: Self = Self { channel: 0, channels: 1 };
+    pub(crate) const ALL: Self = Self { channel: 0, channels: 1 };
 }
 
 pub struct Round {

@@ -125,7 +125,7 @@ impl Progress {
         throttle_percent.store(0, Ordering::Relaxed);
     }
 
-    pub fn has_sent(&self, sent: SendTotals) {
+    pub(crate) fn has_sent(&self, sent: SendTotals) {
         self.pages_sent.store(sent.pages, Ordering::Relaxed);
         self.bytes_sent.store(sent.bytes, Ordering::Relaxed);
     }

@@ -17,21 +17,21 @@ use crate::devices::vga::edid::MonitorSize;
 use crate::vnc::ConnectionOrigin;
 
 mod kind {
-    pub const MONITORS_CONFIG: u32 = 2;
-    pub const CLIPBOARD: u32 = 4;
-    pub const ANNOUNCE_CAPABILITIES: u32 = 6;
-    pub const GRAB: u32 = 7;
-    pub const REQUEST: u32 = 8;
-    pub const RELEASE: u32 = 9;
+    pub(crate) const MONITORS_CONFIG: u32 = 2;
+    pub(crate) const CLIPBOARD: u32 = 4;
+    pub(crate) const ANNOUNCE_CAPABILITIES: u32 = 6;
+    pub(crate) const GRAB: u32 = 7;
+    pub(crate) const REQUEST: u32 = 8;
+    pub(crate) const RELEASE: u32 = 9;
 }
 
 mod capability {
-    pub const MONITORS_CONFIG: u32 = 1 << 1;
-    pub const REPLY: u32 = 1 << 2;
-    pub const CLIPBOARD_BY_DEMAND: u32 = 1 << 5;
-    pub const GUEST_LINEEND_CRLF: u32 = 1 << 9;
+    pub(crate) const MONITORS_CONFIG: u32 = 1 << 1;
+    pub(crate) const REPLY: u32 = 1 << 2;
+    pub(crate) const CLIPBOARD_BY_DEMAND: u32 = 1 << 5;
+    pub(crate) const GUEST_LINEEND_CRLF: u32 = 1 << 9;
     /// Without selections and grab serials, which the Windows agent lacks, both agents use the same message layout.
-    pub const OFFERED: u32 = MONITORS_CONFIG | REPLY | CLIPBOARD_BY_DEMAND;
+    pub(crate) const OFFERED: u32 = MONITORS_CONFIG | REPLY | CLIPBOARD_BY_DEMAND;
 }
 
 const FORMAT_NONE: u32 = 0;
@@ -90,7 +90,7 @@ pub(crate) struct Bridge {
 }
 
 impl Bridge {
-    pub fn set_port_open(&mut self, is_open: bool) {
+    pub(crate) fn set_port_open(&mut self, is_open: bool) {
         if !is_open {
             self.connection = AgentConnection::default();
         }
@@ -98,7 +98,7 @@ impl Bridge {
     }
 
     /// Processes bytes from the agent.
-    pub fn receive(&mut self, mut bytes: &[u8]) {
+    pub(crate) fn receive(&mut self, mut bytes: &[u8]) {
         while let Some(message) = self.connection.decoder.decode(&mut bytes) {
             if let Err(error) = message.and_then(|message| self.handle_message(&message)) {
                 self.report("guest", error);
@@ -145,7 +145,7 @@ impl Bridge {
     }
 
     /// Reads bytes for the agent.
-    pub fn read(&mut self, buffer: &mut [u8]) -> usize {
+    pub(crate) fn read(&mut self, buffer: &mut [u8]) -> usize {
         if self.connection.is_open && self.connection.output.is_empty() {
             self.connection.output = self.next_message().unwrap_or_default().into();
         }
@@ -191,7 +191,7 @@ impl Bridge {
 
     /// Returns the viewer's initial serial for [`Self::has_new_guest_text`]. A new viewer gets only later
     /// copies, so that connecting does not overwrite its user's clipboard.
-    pub fn attach_viewer(&mut self, origin: ConnectionOrigin) -> u64 {
+    pub(crate) fn attach_viewer(&mut self, origin: ConnectionOrigin) -> u64 {
         let had_viewers = std::mem::replace(&mut self.has_viewers, true);
         if origin == ConnectionOrigin::Before {
             return self.seen_serial;
@@ -203,13 +203,13 @@ impl Bridge {
     }
 
     /// Discards the text, so that the console's next user cannot paste it.
-    pub fn detach_last_viewer(&mut self) {
+    pub(crate) fn detach_last_viewer(&mut self) {
         self.set_viewer_text(Ok(None));
         (self.content, self.size, self.has_viewers) = (Content::Empty, None, false);
     }
 
     /// Without a usable text, the previous one is withdrawn, so that the user does not paste it by mistake.
-    pub fn set_viewer_text(&mut self, text: Result<Option<Arc<str>>, ClipboardError>) {
+    pub(crate) fn set_viewer_text(&mut self, text: Result<Option<Arc<str>>, ClipboardError>) {
         self.content = match text.inspect_err(|error| self.report("viewer", *error)) {
             Ok(Some(text)) => Content::Viewer(text),
             _ if matches!(self.content, Content::Viewer(_)) => Content::Empty,
@@ -219,7 +219,7 @@ impl Bridge {
     }
 
     /// Never a viewer's text, which other viewers must not receive.
-    pub fn guest_text(&self) -> Option<Arc<str>> {
+    pub(crate) fn guest_text(&self) -> Option<Arc<str>> {
         match &self.content {
             Content::Guest(text) => Some(Arc::clone(text)),
             _ => None,
@@ -227,17 +227,17 @@ impl Bridge {
     }
 
     /// Whether the guest has copied text since the viewer's serial `seen`, which is updated.
-    pub fn has_new_guest_text(&mut self, seen: &mut u64) -> bool {
+    pub(crate) fn has_new_guest_text(&mut self, seen: &mut u64) -> bool {
         self.seen_serial = self.serial;
         std::mem::replace(seen, self.serial) != self.serial
     }
 
-    pub fn set_monitor_size(&mut self, size: MonitorSize) {
+    pub(crate) fn set_monitor_size(&mut self, size: MonitorSize) {
         self.size = Some(size);
         self.connection.size_pending = true;
     }
 
-    pub fn is_within_bounds(&self) -> bool {
+    pub(crate) fn is_within_bounds(&self) -> bool {
         let AgentConnection { decoder, output, requests, .. } = &self.connection;
         !matches!(&self.content, Content::Viewer(text) | Content::Guest(text) if text.len() > MAX_TEXT_BYTES)
             && decoder.is_within_bounds()
@@ -245,7 +245,7 @@ impl Bridge {
             && requests.len() <= MAX_REQUESTS
     }
 
-    pub fn restore(&mut self, saved: Self) {
+    pub(crate) fn restore(&mut self, saved: Self) {
         *self = Self { has_viewers: self.has_viewers, ..saved };
     }
 }

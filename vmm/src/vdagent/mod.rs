@@ -53,23 +53,23 @@ pub(crate) struct VdagentChannel {
 }
 
 impl VdagentChannel {
-    pub fn new() -> io::Result<Arc<Self>> {
+    pub(crate) fn new() -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self { bridge: Mutex::default(), device_notifier: Arc::new(EventNotifier::new()?) }))
     }
 
     /// Accesses the bridge without waking the device.
-    pub fn with<R>(&self, access: impl FnOnce(&mut Bridge) -> R) -> R {
+    pub(crate) fn with<R>(&self, access: impl FnOnce(&mut Bridge) -> R) -> R {
         access(&mut locked(&self.bridge))
     }
 
     /// Changes the bridge and wakes the device, which sends the resulting messages.
-    pub fn update<R>(&self, change: impl FnOnce(&mut Bridge) -> R) -> R {
+    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut Bridge) -> R) -> R {
         let result = self.with(change);
         self.wake_device();
         result
     }
 
-    pub fn wake_device(&self) {
+    pub(crate) fn wake_device(&self) {
         self.device_notifier.notify();
     }
 }

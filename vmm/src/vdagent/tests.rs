@@ -6,20 +6,20 @@ use rand::{Rng, SeedableRng};
 use super::{Bridge, ClipboardError, MAX_TEXT_BYTES};
 use crate::vnc::ConnectionOrigin;
 
-pub const CLIPBOARD: u32 = 4;
-pub const CAPABILITIES: u32 = 6;
-pub const GRAB: u32 = 7;
-pub const REQUEST: u32 = 8;
-pub const RELEASE: u32 = 9;
-pub const LINUX: u32 = 0x3_8de7;
+pub(crate) const CLIPBOARD: u32 = 4;
+pub(crate) const CAPABILITIES: u32 = 6;
+pub(crate) const GRAB: u32 = 7;
+pub(crate) const REQUEST: u32 = 8;
+pub(crate) const RELEASE: u32 = 9;
+pub(crate) const LINUX: u32 = 0x3_8de7;
 const WINDOWS: u32 = 0x46b7;
 
-pub fn le(words: &[u32]) -> Vec<u8> {
+pub(crate) fn le(words: &[u32]) -> Vec<u8> {
     words.iter().flat_map(|word| word.to_le_bytes()).collect()
 }
 
 /// The body of a GRAB or REQUEST if `text` is empty, and otherwise of a CLIPBOARD message.
-pub fn utf8(text: &str) -> Vec<u8> {
+pub(crate) fn utf8(text: &str) -> Vec<u8> {
     [&le(&[1]), text.as_bytes()].concat()
 }
 
@@ -28,12 +28,12 @@ fn chunked(kind: u32, body: &[u8], chunk_bytes: usize) -> Vec<u8> {
     message.chunks(chunk_bytes).flat_map(|part| [&le(&[1, part.len() as u32]), part].concat()).collect()
 }
 
-pub fn message(kind: u32, body: &[u8]) -> Vec<u8> {
+pub(crate) fn message(kind: u32, body: &[u8]) -> Vec<u8> {
     chunked(kind, body, usize::MAX)
 }
 
 /// Reads all pending messages, with the checks of the real agents.
-pub fn drain(bridge: &mut Bridge) -> Vec<(u32, Vec<u8>)> {
+pub(crate) fn drain(bridge: &mut Bridge) -> Vec<(u32, Vec<u8>)> {
     let (mut stream, mut buffer) = (Vec::<u8>::new(), [0; 999]);
     while let count @ 1.. = bridge.read(&mut buffer) {
         stream.extend(&buffer[..count]);
@@ -55,7 +55,7 @@ pub fn drain(bridge: &mut Bridge) -> Vec<(u32, Vec<u8>)> {
 }
 
 /// Returns the messages that follow the bridge's capabilities.
-pub fn start_agent(bridge: &mut Bridge, capabilities: u32) -> Vec<(u32, Vec<u8>)> {
+pub(crate) fn start_agent(bridge: &mut Bridge, capabilities: u32) -> Vec<(u32, Vec<u8>)> {
     bridge.set_port_open(false);
     bridge.set_port_open(true);
     bridge.receive(&message(CAPABILITIES, &le(&[1, capabilities])));
@@ -69,12 +69,12 @@ fn grab(bridge: &mut Bridge) {
     assert_eq!(drain(bridge), [(REQUEST, utf8(""))]);
 }
 
-pub fn copy(bridge: &mut Bridge, text: &str) {
+pub(crate) fn copy(bridge: &mut Bridge, text: &str) {
     grab(bridge);
     bridge.receive(&message(CLIPBOARD, &utf8(text)));
 }
 
-pub fn paste(bridge: &mut Bridge) -> Vec<u8> {
+pub(crate) fn paste(bridge: &mut Bridge) -> Vec<u8> {
     assert_eq!(drain(bridge), [(GRAB, utf8(""))]);
     bridge.receive(&message(REQUEST, &utf8("")));
     let [(CLIPBOARD, body)] = &drain(bridge)[..] else { panic!("expected one CLIPBOARD message") };

@@ -18,17 +18,17 @@ const MAX_BODY_BYTES: usize = 4 + MAX_TEXT_BYTES + 1;
 const CLIENT_PORT: u32 = 1;
 const PROTOCOL: u32 = 1;
 
-pub struct AgentMessage {
+pub(crate) struct AgentMessage {
     pub kind: u32,
     pub body: Vec<u8>,
 }
 
-pub fn words(bytes: &[u8]) -> impl Iterator<Item = u32> {
+pub(crate) fn words(bytes: &[u8]) -> impl Iterator<Item = u32> {
     bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes)
 }
 
 /// Encodes a message whose body is `fields` and then `data`.
-pub fn encode(kind: u32, fields: &[u32], data: &[u8]) -> Vec<u8> {
+pub(crate) fn encode(kind: u32, fields: &[u32], data: &[u8]) -> Vec<u8> {
     let header = [PROTOCOL, kind, 0, 0, (size_of_val(fields) + data.len()) as u32];
     let mut message: Vec<u8> = header.iter().chain(fields).flat_map(|word| word.to_le_bytes()).collect();
     message.extend(data);
@@ -44,7 +44,7 @@ pub fn encode(kind: u32, fields: &[u32], data: &[u8]) -> Vec<u8> {
 /// Reassembles the agent's messages from bytes that may be split at any point.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Decoder {
+pub(crate) struct Decoder {
     chunk_header: Vec<u8>,
     chunk_remaining: usize,
     is_client_chunk: bool,
@@ -69,7 +69,7 @@ fn fill(buffer: &mut Vec<u8>, input: &mut &[u8], len: usize) -> bool {
 
 impl Decoder {
     /// Consumes `input` up to the end of the next message. Returns `None` when all input is consumed.
-    pub fn decode(&mut self, input: &mut &[u8]) -> Option<Result<AgentMessage, ClipboardError>> {
+    pub(crate) fn decode(&mut self, input: &mut &[u8]) -> Option<Result<AgentMessage, ClipboardError>> {
         while !input.is_empty() && !self.is_desynchronized {
             if self.chunk_remaining == 0 {
                 if fill(&mut self.chunk_header, input, CHUNK_HEADER_BYTES) {
@@ -112,7 +112,7 @@ impl Decoder {
         })
     }
 
-    pub fn is_within_bounds(&self) -> bool {
+    pub(crate) fn is_within_bounds(&self) -> bool {
         self.chunk_header.len() < CHUNK_HEADER_BYTES && self.message.len() < MESSAGE_HEADER_BYTES + MAX_BODY_BYTES
     }
 }

@@ -27,7 +27,7 @@ struct Table {
 }
 
 impl<'a> Descriptors<'a> {
-    pub fn new(memory: &'a GuestMemory, table: u64, entries: u16, head: u16) -> Self {
+    pub(crate) fn new(memory: &'a GuestMemory, table: u64, entries: u16, head: u16) -> Self {
         let table = Table { address: table, entries, reads: 0, is_indirect: false };
         Self { memory, table, next: Some(head), total_bytes: 0 }
     }

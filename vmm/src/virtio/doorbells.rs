@@ -25,35 +25,35 @@ pub(super) struct DoorbellAddresses {
 
 impl DoorbellAddresses {
     /// `place` computes a queue's doorbell from the base address of the registers.
-    pub fn at(place: fn(u64, u16) -> DoorbellAccess) -> Self {
+    pub(crate) fn at(place: fn(u64, u16) -> DoorbellAccess) -> Self {
         Self { place: Some(place), ..Self::default() }
     }
 }
 
 impl Doorbells {
-    pub fn new(queues: usize, io_events: Arc<dyn IoEvents>) -> io::Result<Self> {
+    pub(crate) fn new(queues: usize, io_events: Arc<dyn IoEvents>) -> io::Result<Self> {
         let events = (0..queues).map(|_| EventFd::new(EFD_NONBLOCK)).collect::<io::Result<_>>()?;
         Ok(Self { events, io_events })
     }
 
     /// The eventfd that the device waits on for this queue.
-    pub fn event(&self, queue: usize) -> io::Result<EventFd> {
+    pub(crate) fn event(&self, queue: usize) -> io::Result<EventFd> {
         self.events[queue].try_clone()
     }
 
-    pub fn ring(&self, queue: usize) {
+    pub(crate) fn ring(&self, queue: usize) {
         if let Some(event) = self.events.get(queue) {
             // Fails only when the counter is full, and then the reader wakes anyway.
             let _ = event.write(1);
         }
     }
 
-    pub fn ring_all(&self) {
+    pub(crate) fn ring_all(&self) {
         (0..self.events.len()).for_each(|queue| self.ring(queue));
     }
 
     /// Moves the doorbells to a new base address, or unregisters them.
-    pub fn follow(&self, bells: &mut DoorbellAddresses, base: Option<u64>) {
+    pub(crate) fn follow(&self, bells: &mut DoorbellAddresses, base: Option<u64>) {
         if bells.base == base {
             return;
         }

@@ -29,7 +29,7 @@ const TABLE_PAGE_ENTRIES: usize = PAGE / 16;
 const DEVICE_CONFIG: u64 = 0x2000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Profile {
+pub(crate) enum Profile {
     /// Windows, virtio-scsi.
     Vioscsi,
     /// Windows, virtio-blk.
@@ -44,7 +44,7 @@ pub enum Profile {
 
 /// The largest request that a driver sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LargestRequest {
+pub(crate) struct LargestRequest {
     /// Data buffers, without those for a header or status.
     pub segments: usize,
     pub bytes: usize,
@@ -59,7 +59,7 @@ impl LargestRequest {
 
 impl Profile {
     /// The features that the driver accepts, without packed rings, IOMMUs, RSS and link speed.
-    pub fn features(self) -> u64 {
+    pub(crate) fn features(self) -> u64 {
         let block = [
             VIRTIO_BLK_F_SIZE_MAX,
             VIRTIO_BLK_F_SEG_MAX,
@@ -108,7 +108,7 @@ impl Profile {
     }
 
     /// Starts the device as the driver does. The error is the reason why the driver would leave the guest without it.
-    pub fn attach(self, driver: &mut FakeDriver) -> Result<LargestRequest, String> {
+    pub(crate) fn attach(self, driver: &mut FakeDriver) -> Result<LargestRequest, String> {
         let features = driver.offered() & self.features();
         let has = |bit: u32| features & 1 << bit != 0;
         assert!(has(VIRTIO_RING_F_INDIRECT_DESC), "the profiles do not model a device without indirect tables");

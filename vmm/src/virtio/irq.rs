@@ -31,7 +31,7 @@ pub(super) struct Vectors {
 }
 
 impl Irq {
-    pub fn new(msix: Msix, queues: usize, pin: Option<Pin>) -> Self {
+    pub(crate) fn new(msix: Msix, queues: usize, pin: Option<Pin>) -> Self {
         Self {
             isr: AtomicU8::new(0),
             needs_reset: AtomicBool::new(false),
@@ -46,34 +46,34 @@ impl Irq {
         }
     }
 
-    pub fn vectors(&self) -> MutexGuard<'_, Vectors> {
+    pub(crate) fn vectors(&self) -> MutexGuard<'_, Vectors> {
         locked(&self.vectors)
     }
 
-    pub fn isr(&self) -> u8 {
+    pub(crate) fn isr(&self) -> u8 {
         self.isr.load(Ordering::Acquire)
     }
 
     /// Reads and clears the ISR, which acknowledges the interrupt.
-    pub fn take_isr(&self) -> u8 {
+    pub(crate) fn take_isr(&self) -> u8 {
         let isr = self.isr.swap(0, Ordering::AcqRel);
         self.update_line(&self.vectors());
         isr
     }
 
-    pub fn set_isr(&self, isr: u8) {
+    pub(crate) fn set_isr(&self, isr: u8) {
         self.isr.store(isr, Ordering::Release);
         self.update_line(&self.vectors());
     }
 
     /// Clears the ISR and the needs-reset flag.
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.needs_reset.store(false, Ordering::Release);
         self.set_isr(0);
     }
 
     /// Changes the driver's settings and updates the INTx line.
-    pub fn set<T>(&self, change: impl FnOnce(&mut Vectors) -> T) -> T {
+    pub(crate) fn set<T>(&self, change: impl FnOnce(&mut Vectors) -> T) -> T {
         let mut vectors = self.vectors();
         let result = change(&mut vectors);
         self.update_line(&vectors);
@@ -81,7 +81,7 @@ impl Irq {
     }
 
     /// Sets the INTx level again after a restore.
-    pub fn resync_intx(&self) {
+    pub(crate) fn resync_intx(&self) {
         if let Some(pin) = &self.pin {
             pin.resync();
         }

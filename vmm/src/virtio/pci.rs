@@ -61,19 +61,19 @@ const NOTIFY_MULTIPLIER: u32 = 4;
 
 /// cfg_type of the vendor capabilities.
 mod structure {
-    pub const COMMON: u8 = 1;
-    pub const NOTIFY: u8 = 2;
-    pub const ISR: u8 = 3;
-    pub const DEVICE: u8 = 4;
-    pub const PCI_ACCESS: u8 = 5;
+    pub(crate) const COMMON: u8 = 1;
+    pub(crate) const NOTIFY: u8 = 2;
+    pub(crate) const ISR: u8 = 3;
+    pub(crate) const DEVICE: u8 = 4;
+    pub(crate) const PCI_ACCESS: u8 = 5;
 }
 
 /// Registers of the PCI access capability, counted from it: a window into the BAR for drivers that cannot map it.
 mod window {
-    pub const BAR: u16 = 4;
-    pub const OFFSET: u16 = 8;
-    pub const LENGTH: u16 = 12;
-    pub const DATA: u16 = 16;
+    pub(crate) const BAR: u16 = 4;
+    pub(crate) const OFFSET: u16 = 8;
+    pub(crate) const LENGTH: u16 = 12;
+    pub(crate) const DATA: u16 = 16;
 }
 
 /// Why a virtio function cannot be created.

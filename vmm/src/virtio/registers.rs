@@ -31,22 +31,22 @@ pub const TRANSPORT_FEATURES: u64 =
 pub const COMMON_BYTES: u64 = 56;
 
 mod field {
-    pub const DEVICE_FEATURE_SELECT: u64 = 0;
-    pub const DEVICE_FEATURE: u64 = 4;
-    pub const DRIVER_FEATURE_SELECT: u64 = 8;
-    pub const DRIVER_FEATURE: u64 = 12;
-    pub const CONFIG_VECTOR: u64 = 16;
-    pub const QUEUE_COUNT: u64 = 18;
-    pub const STATUS: u64 = 20;
-    pub const GENERATION: u64 = 21;
-    pub const QUEUE_SELECT: u64 = 22;
-    pub const QUEUE_SIZE: u64 = 24;
-    pub const QUEUE_VECTOR: u64 = 26;
-    pub const QUEUE_ENABLE: u64 = 28;
-    pub const QUEUE_NOTIFY_OFFSET: u64 = 30;
-    pub const QUEUE_DESCRIPTORS: u64 = 32;
-    pub const QUEUE_AVAIL: u64 = 40;
-    pub const QUEUE_USED: u64 = 48;
+    pub(crate) const DEVICE_FEATURE_SELECT: u64 = 0;
+    pub(crate) const DEVICE_FEATURE: u64 = 4;
+    pub(crate) const DRIVER_FEATURE_SELECT: u64 = 8;
+    pub(crate) const DRIVER_FEATURE: u64 = 12;
+    pub(crate) const CONFIG_VECTOR: u64 = 16;
+    pub(crate) const QUEUE_COUNT: u64 = 18;
+    pub(crate) const STATUS: u64 = 20;
+    pub(crate) const GENERATION: u64 = 21;
+    pub(crate) const QUEUE_SELECT: u64 = 22;
+    pub(crate) const QUEUE_SIZE: u64 = 24;
+    pub(crate) const QUEUE_VECTOR: u64 = 26;
+    pub(crate) const QUEUE_ENABLE: u64 = 28;
+    pub(crate) const QUEUE_NOTIFY_OFFSET: u64 = 30;
+    pub(crate) const QUEUE_DESCRIPTORS: u64 = 32;
+    pub(crate) const QUEUE_AVAIL: u64 = 40;
+    pub(crate) const QUEUE_USED: u64 = 48;
 }
 
 /// What the transport has to do after a write.

@@ -12,7 +12,7 @@ use flate2::bufread::{ZlibDecoder, ZlibEncoder};
 use crate::vdagent::{Bridge, ClipboardError, MAX_TEXT_BYTES, decode_text};
 
 /// Allows for the framing of incompressible text.
-pub const MAX_MESSAGE_BYTES: usize = MAX_TEXT_BYTES + 1024;
+pub(crate) const MAX_MESSAGE_BYTES: usize = MAX_TEXT_BYTES + 1024;
 const SERVER_CUT_TEXT: u8 = 3;
 
 /// The flags of an extended message: formats in the low bits, and an action.
@@ -25,14 +25,14 @@ const PROVIDE: u32 = 1 << 28;
 const ACTIONS: u32 = 0xff << 24;
 
 /// The body of a ClientCutText message.
-pub enum CutText {
+pub(crate) enum CutText {
     Latin1(Vec<u8>),
     Extended(Vec<u8>),
     Oversized,
 }
 
 #[derive(Default)]
-pub struct ViewerClipboard {
+pub(crate) struct ViewerClipboard {
     sent_caps: bool,
     /// Set for a viewer that does not support NOTIFY: the longest text that it accepts without a request.
     unsolicited_limit: Option<usize>,
@@ -45,7 +45,7 @@ pub struct ViewerClipboard {
 }
 
 impl ViewerClipboard {
-    pub fn receive(&mut self, message: CutText) {
+    pub(crate) fn receive(&mut self, message: CutText) {
         match message {
             CutText::Latin1(bytes) => {
                 let text: String = bytes.into_iter().map(char::from).collect();
@@ -76,7 +76,7 @@ impl ViewerClipboard {
     }
 
     /// Exchanges new text with the bridge. `seen` is this viewer's serial. Returns whether the bridge got any.
-    pub fn synchronize(&mut self, bridge: &mut Bridge, seen: &mut u64) -> bool {
+    pub(crate) fn synchronize(&mut self, bridge: &mut Bridge, seen: &mut u64) -> bool {
         let has_received = self.received.is_some();
         if let Some(text) = self.received.take() {
             bridge.set_viewer_text(text);
@@ -87,11 +87,11 @@ impl ViewerClipboard {
     }
 
     /// `is_extended` is whether the viewer supports the extension.
-    pub fn has_pending(&self, is_extended: bool) -> bool {
+    pub(crate) fn has_pending(&self, is_extended: bool) -> bool {
         self.is_guest_text_new || self.pending != 0 || is_extended && !self.sent_caps
     }
 
-    pub fn write_pending(&mut self, is_extended: bool, output: &mut Vec<u8>) {
+    pub(crate) fn write_pending(&mut self, is_extended: bool, output: &mut Vec<u8>) {
         let (mut pending, is_new) = (take(&mut self.pending), take(&mut self.is_guest_text_new));
         let text = self.guest_text.as_deref();
         match (text.filter(|_| is_new), self.unsolicited_limit) {

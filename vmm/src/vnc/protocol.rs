@@ -19,15 +19,15 @@ pub mod encoding {
 
 mod kind {
     //! Client message types.
-    pub const SET_PIXEL_FORMAT: u8 = 0;
-    pub const SET_ENCODINGS: u8 = 2;
-    pub const UPDATE_REQUEST: u8 = 3;
-    pub const KEY: u8 = 4;
-    pub const POINTER: u8 = 5;
-    pub const CUT_TEXT: u8 = 6;
-    pub const SET_DESKTOP_SIZE: u8 = 251;
-    pub const QEMU: u8 = 255;
-    pub const QEMU_KEY: u8 = 0;
+    pub(crate) const SET_PIXEL_FORMAT: u8 = 0;
+    pub(crate) const SET_ENCODINGS: u8 = 2;
+    pub(crate) const UPDATE_REQUEST: u8 = 3;
+    pub(crate) const KEY: u8 = 4;
+    pub(crate) const POINTER: u8 = 5;
+    pub(crate) const CUT_TEXT: u8 = 6;
+    pub(crate) const SET_DESKTOP_SIZE: u8 = 251;
+    pub(crate) const QEMU: u8 = 255;
+    pub(crate) const QEMU_KEY: u8 = 0;
 }
 
 /// The longest message header, which is that of SetPixelFormat.

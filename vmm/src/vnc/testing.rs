@@ -16,7 +16,7 @@ use crate::devices::vga::{FramebufferSlot, Source, Vga};
 use crate::pci::PciFunction;
 
 /// A fake machine with a display.
-pub struct Guest {
+pub(crate) struct Guest {
     pub screen: Arc<Screen>,
     pub vga: Arc<Vga>,
     pub world: Arc<World>,
@@ -24,7 +24,7 @@ pub struct Guest {
 }
 
 /// Fakes for the input devices and KVM's dirty tracking.
-pub struct World {
+pub(crate) struct World {
     pub written: Mutex<Pages>,
     pub watched: Mutex<Vec<bool>>,
     pub keys: Mutex<Vec<(Key, bool)>>,
@@ -62,7 +62,7 @@ impl Input for World {
 
 impl Guest {
     /// A guest with a black display of this size.
-    pub fn new(width: u16, height: u16) -> Self {
+    pub(crate) fn new(width: u16, height: u16) -> Self {
         let world = Arc::new(World {
             written: Mutex::new(Pages::NONE),
             watched: Mutex::default(),
@@ -78,11 +78,11 @@ impl Guest {
         guest
     }
 
-    pub fn machine(&self) -> DisplayHandles {
+    pub(crate) fn machine(&self) -> DisplayHandles {
         DisplayHandles { display: self.vga.display(), input: self.world.clone(), damage: self.world.clone() }
     }
 
-    pub fn set_mode(&self, width: u16, height: u16) {
+    pub(crate) fn set_mode(&self, width: u16, height: u16) {
         for (register, value) in [(4u64, 0), (1, width), (2, height), (3, 32), (4, 0x41)] {
             self.vga.bar_write(2, 0x500 + 2 * register, &value.to_le_bytes());
         }
@@ -96,7 +96,7 @@ impl Guest {
     }
 
     /// Draws pixels (0x00RRGGBB) starting at the given position.
-    pub fn draw(&self, x: usize, y: usize, pixels: &[u32]) {
+    pub(crate) fn draw(&self, x: usize, y: usize, pixels: &[u32]) {
         let offset = self.place(x, y);
         let bytes: Vec<u8> = pixels.iter().flat_map(|pixel| pixel.to_le_bytes()).collect();
         self.vga.display().memory().get_slice(offset, bytes.len()).unwrap().copy_from(&bytes);
@@ -105,7 +105,7 @@ impl Guest {
     }
 
     /// The whole display, read pixel by pixel.
-    pub fn picture(&self) -> Vec<u32> {
+    pub(crate) fn picture(&self) -> Vec<u32> {
         let mode = self.vga.display().mode();
         let memory = self.vga.display().memory().clone();
         let pixel = |x, y| memory.get_ref::<u32>(self.place(x, y)).unwrap().load() & 0xff_ffff;
@@ -113,23 +113,23 @@ impl Guest {
         lines.flat_map(|y| (0..usize::from(mode.width)).map(move |x| (x, y))).map(|(x, y)| pixel(x, y)).collect()
     }
 
-    pub fn connect(&self, encodings: &[i32]) -> TestViewer<InMemoryConnection> {
+    pub(crate) fn connect(&self, encodings: &[i32]) -> TestViewer<InMemoryConnection> {
         TestViewer::connect(self.direct(ConnectionOrigin::Now), encodings)
     }
 
-    pub fn direct(&self, since: ConnectionOrigin) -> InMemoryConnection {
+    pub(crate) fn direct(&self, since: ConnectionOrigin) -> InMemoryConnection {
         InMemoryConnection { viewer: self.screen.attach(since).unwrap(), clock: self.clock.clone() }
     }
 }
 
 /// A viewer connection without a socket. Each read of empty output advances the shared clock; no output reads as EOF.
-pub struct InMemoryConnection {
+pub(crate) struct InMemoryConnection {
     pub viewer: Viewer,
     clock: Arc<Mutex<Instant>>,
 }
 
 impl InMemoryConnection {
-    pub fn advance(&mut self) {
+    pub(crate) fn advance(&mut self) {
         let mut now = self.clock.lock().unwrap();
         *now += SCAN_INTERVAL;
         self.viewer.advance(*now);
@@ -160,10 +160,10 @@ impl Write for InMemoryConnection {
 }
 
 /// A pixel format: bits, big-endian, and the maximum and shift of each channel.
-pub type Layout = (u8, bool, [(u16, u8); 3]);
-pub const RGB: Layout = (32, false, [(255, 16), (255, 8), (255, 0)]);
+pub(crate) type Layout = (u8, bool, [(u16, u8); 3]);
+pub(crate) const RGB: Layout = (32, false, [(255, 16), (255, 8), (255, 0)]);
 
-pub struct TestViewer<S> {
+pub(crate) struct TestViewer<S> {
     pub stream: S,
     zlib: Decompress,
     pub size: (usize, usize),
@@ -177,7 +177,7 @@ pub struct TestViewer<S> {
 }
 
 impl<S: Read + Write> TestViewer<S> {
-    pub fn connect(stream: S, encodings: &[i32]) -> Self {
+    pub(crate) fn connect(stream: S, encodings: &[i32]) -> Self {
         let mut viewer = Self {
             stream,
             zlib: Decompress::new(true),
@@ -202,14 +202,14 @@ impl<S: Read + Write> TestViewer<S> {
         viewer
     }
 
-    pub fn can(&mut self, encodings: &[i32]) {
+    pub(crate) fn can(&mut self, encodings: &[i32]) {
         let mut message = vec![2, 0];
         message.extend((encodings.len() as u16).to_be_bytes());
         message.extend(encodings.iter().flat_map(|encoding| encoding.to_be_bytes()));
         self.send(&message);
     }
 
-    pub fn send(&mut self, bytes: &[u8]) {
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).unwrap();
     }
 
@@ -228,7 +228,7 @@ impl<S: Read + Write> TestViewer<S> {
         self.pixels = vec![0xdead_beef; width * height];
     }
 
-    pub fn set_layout(&mut self, layout: Layout) {
+    pub(crate) fn set_layout(&mut self, layout: Layout) {
         let (bits, big_endian, colors) = layout;
         let mut message = vec![0, 0, 0, 0, bits, bits.min(24), u8::from(big_endian), 1];
         message.extend(colors.iter().flat_map(|(max, _)| max.to_be_bytes()));
@@ -238,19 +238,19 @@ impl<S: Read + Write> TestViewer<S> {
         self.layout = layout;
     }
 
-    pub fn request(&mut self, incremental: bool) {
+    pub(crate) fn request(&mut self, incremental: bool) {
         let (width, height) = (self.size.0 as u16, self.size.1 as u16);
         let [w, h] = [width, height].map(u16::to_be_bytes);
         self.send(&[3, u8::from(incremental), 0, 0, 0, 0, w[0], w[1], h[0], h[1]]);
     }
 
     /// Requests and decodes an update. Returns the number of pixel rectangles.
-    pub fn update(&mut self, incremental: bool) -> usize {
+    pub(crate) fn update(&mut self, incremental: bool) -> usize {
         self.request(incremental);
         self.receive()
     }
 
-    pub fn receive(&mut self) -> usize {
+    pub(crate) fn receive(&mut self) -> usize {
         assert_eq!(self.read(), [0, 0], "an update");
         let count = self.read_u16();
         let mut with_pixels = 0;

@@ -14,9 +14,9 @@ const HASH_SLOTS: usize = 512;
 const SPARE_BYTES: usize = 4096;
 
 mod form {
-    pub const RAW: u8 = 0;
-    pub const SOLID: u8 = 1;
-    pub const RUNS: u8 = 128;
+    pub(crate) const RAW: u8 = 0;
+    pub(crate) const SOLID: u8 = 1;
+    pub(crate) const RUNS: u8 = 128;
 }
 
 /// The colors of a tile.

@@ -8,7 +8,7 @@ use super::testing::{Layout, RGB};
 use super::zrle::Zrle;
 
 /// A cursor over encoded pixels.
-pub struct Bytes<'a> {
+pub(crate) struct Bytes<'a> {
     pub bytes: &'a [u8],
     pub layout: Layout,
 }
@@ -29,7 +29,7 @@ impl Bytes<'_> {
         value << (8 * below)
     }
 
-    pub fn pixel(&mut self) -> u32 {
+    pub(crate) fn pixel(&mut self) -> u32 {
         self.value(usize::from(self.layout.0 / 8), 0)
     }
 
@@ -54,7 +54,7 @@ impl Bytes<'_> {
     }
 
     /// Decodes one tile.
-    pub fn zrle(&mut self, width: usize, height: usize) -> Vec<u32> {
+    pub(crate) fn zrle(&mut self, width: usize, height: usize) -> Vec<u32> {
         let count = width * height;
         let form = self.byte();
         let colors = match form {

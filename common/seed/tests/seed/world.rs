@@ -11,23 +11,23 @@ use pnet_base::MacAddr;
 use seed::{Addresses, Interface, Seed, User};
 use serde_json::Value;
 
-pub const MAC: MacAddr = MacAddr(0x52, 0x54, 0, 1, 2, 3);
-pub const OTHER_MAC: MacAddr = MacAddr(0x52, 0x54, 0, 1, 2, 4);
+pub(crate) const MAC: MacAddr = MacAddr(0x52, 0x54, 0, 1, 2, 3);
+pub(crate) const OTHER_MAC: MacAddr = MacAddr(0x52, 0x54, 0, 1, 2, 4);
 
 /// A public key of this type and content, in the format of a `.pub` file.
-pub fn key_of(kind: &str, content: &[u8], comment: &str) -> String {
+pub(crate) fn key_of(kind: &str, content: &[u8], comment: &str) -> String {
     let string = |bytes: &[u8]| [&u32::try_from(bytes.len()).expect("short").to_be_bytes()[..], bytes].concat();
     let blob = [string(kind.as_bytes()), string(content)].concat();
     let space = if comment.is_empty() { "" } else { " " };
     format!("{kind} {}{space}{comment}", BASE64.encode(blob))
 }
 
-pub fn key(comment: &str) -> String {
+pub(crate) fn key(comment: &str) -> String {
     key_of("ssh-ed25519", &[7; 32], comment)
 }
 
 /// The minimal seed: a hostname and an ID.
-pub fn minimal() -> Seed {
+pub(crate) fn minimal() -> Seed {
     Seed {
         instance_id: "i-1".to_owned(),
         host_name: "web1".to_owned(),
@@ -38,7 +38,7 @@ pub fn minimal() -> Seed {
 }
 
 /// A seed with every setting.
-pub fn full() -> Seed {
+pub(crate) fn full() -> Seed {
     let parsed = |texts: &[&str]| texts.iter().map(|text| text.parse().expect("an address")).collect();
     Seed {
         instance_id: "6b1f3f0e-4a35-4b7a-9a51-0d5cf7f4c1aa".to_owned(),
@@ -60,23 +60,23 @@ pub fn full() -> Seed {
     }
 }
 
-pub fn with_user_data(text: &str) -> Seed {
+pub(crate) fn with_user_data(text: &str) -> Seed {
     Seed { user_data: Some(text.to_owned()), ..minimal() }
 }
 
 /// A seed with one NIC, modified by `change`.
-pub fn with_nic(change: impl FnOnce(&mut Interface)) -> Seed {
+pub(crate) fn with_nic(change: impl FnOnce(&mut Interface)) -> Seed {
     let mut interface = full().network.swap_remove(0);
     change(&mut interface);
     Seed { network: vec![interface], ..minimal() }
 }
 
-pub fn image(seed: &Seed) -> Vec<u8> {
+pub(crate) fn image(seed: &Seed) -> Vec<u8> {
     seed::image(seed).expect("a seed without fault")
 }
 
 /// All files of the disk.
-pub fn files(image: &[u8]) -> BTreeMap<String, String> {
+pub(crate) fn files(image: &[u8]) -> BTreeMap<String, String> {
     let disk = FileSystem::new(Cursor::new(image.to_vec()), FsOptions::new()).expect("a FAT file system");
     let root = disk.root_dir();
     root.iter()
@@ -90,7 +90,7 @@ pub fn files(image: &[u8]) -> BTreeMap<String, String> {
 }
 
 /// Parses a generated file as JSON, skipping a `#cloud-config` line.
-pub fn json(files: &BTreeMap<String, String>, name: &str) -> Value {
+pub(crate) fn json(files: &BTreeMap<String, String>, name: &str) -> Value {
     let text = &files[name];
     let text = text.strip_prefix("#cloud-config\n").unwrap_or(text);
     serde_json::from_str(text).expect("JSON")

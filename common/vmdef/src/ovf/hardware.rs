@@ -11,15 +11,15 @@ use crate::values;
 
 /// Values of `ResourceType`.
 mod resource {
-    pub const CPU: u32 = 3;
-    pub const MEMORY: u32 = 4;
-    pub const IDE_CONTROLLER: u32 = 5;
-    pub const SCSI_CONTROLLER: u32 = 6;
-    pub const ETHERNET: u32 = 10;
-    pub const CD: u32 = 15;
-    pub const DVD: u32 = 16;
-    pub const DISK: u32 = 17;
-    pub const LOGICAL_DISK: u32 = 31;
+    pub(crate) const CPU: u32 = 3;
+    pub(crate) const MEMORY: u32 = 4;
+    pub(crate) const IDE_CONTROLLER: u32 = 5;
+    pub(crate) const SCSI_CONTROLLER: u32 = 6;
+    pub(crate) const ETHERNET: u32 = 10;
+    pub(crate) const CD: u32 = 15;
+    pub(crate) const DVD: u32 = 16;
+    pub(crate) const DISK: u32 = 17;
+    pub(crate) const LOGICAL_DISK: u32 = 31;
 }
 
 /// The devices that the `Item` elements describe, and the boot order.

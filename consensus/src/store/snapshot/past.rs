@@ -16,11 +16,11 @@ const PARTS: u64 = 8;
 
 /// Oldest first.
 #[derive(Default)]
-pub struct RetainedSnapshots(Vec<Arc<Manifest>>);
+pub(crate) struct RetainedSnapshots(Vec<Arc<Manifest>>);
 
 impl RetainedSnapshots {
     /// Loads the retained states in the directory, and removes unreadable ones.
-    pub fn open(disk: &dyn Disk, dir: &Path) -> Result<RetainedSnapshots, DiskError> {
+    pub(crate) fn open(disk: &dyn Disk, dir: &Path) -> Result<RetainedSnapshots, DiskError> {
         let mut kept = Vec::new();
         for name in disk.list(dir)?.into_iter().filter(|name| name.ends_with(SUFFIX)) {
             let path = dir.join(name);
@@ -34,7 +34,7 @@ impl RetainedSnapshots {
     }
 
     /// The seq up to which events may be removed, given that they are not needed up to `unwanted`.
-    pub fn removable_up_to(&self, unwanted: Seq, oldest: Seq) -> Seq {
+    pub(crate) fn removable_up_to(&self, unwanted: Seq, oldest: Seq) -> Seq {
         match self.nearest(unwanted) {
             Some(manifest) => manifest.head.seq,
             // Folding can still start from the empty state, which needs all events.
@@ -43,12 +43,12 @@ impl RetainedSnapshots {
         }
     }
 
-    pub fn nearest(&self, seq: Seq) -> Option<&Arc<Manifest>> {
+    pub(crate) fn nearest(&self, seq: Seq) -> Option<&Arc<Manifest>> {
         self.0.iter().rfind(|manifest| manifest.head.seq <= seq)
     }
 
     /// The first seq whose state can be reconstructed, if events are kept from `oldest`.
-    pub fn first(&self, oldest: Seq) -> Option<Seq> {
+    pub(crate) fn first(&self, oldest: Seq) -> Option<Seq> {
         match oldest <= Seq(1) {
             true => Some(Seq(1)),
             false => self.0.iter().map(|manifest| manifest.head.seq).find(|seq| seq.next() >= oldest),
@@ -57,7 +57,13 @@ impl RetainedSnapshots {
 
     /// Retains the state of a new snapshot if the previous one is far enough back, and drops states whose following
     /// events are gone.
-    pub fn consider(&mut self, disk: &dyn Disk, dir: &Path, new: &Manifest, oldest: Seq) -> Result<(), DiskError> {
+    pub(crate) fn consider(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        new: &Manifest,
+        oldest: Seq,
+    ) -> Result<(), DiskError> {
         let gone = self.0.partition_point(|manifest| manifest.head.seq.next() < oldest);
         self.0.drain(..gone).try_for_each(|manifest| disk.remove(&path(dir, &manifest)))?;
         let last = self.0.last().map(|manifest| manifest.head.seq).or((oldest <= Seq(1)).then_some(Seq::ZERO));
@@ -70,7 +76,7 @@ impl RetainedSnapshots {
         Ok(())
     }
 
-    pub fn manifests(&self) -> impl Iterator<Item = &Arc<Manifest>> {
+    pub(crate) fn manifests(&self) -> impl Iterator<Item = &Arc<Manifest>> {
         self.0.iter()
     }
 }

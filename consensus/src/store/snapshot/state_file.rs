@@ -46,7 +46,7 @@ struct StateHead {
 }
 
 /// A durable state file that still has its temporary name.
-pub struct Staged {
+pub(crate) struct Staged {
     pub id: StateId,
     /// The manifest format that corresponds to its layout.
     pub format: u16,
@@ -55,7 +55,7 @@ pub struct Staged {
 
 impl Staged {
     /// Writes the state in a format that every host of the site can read.
-    pub fn write(disk: &dyn Disk, dir: &Path, fold: &Fold) -> Result<Staged, SnapshotError> {
+    pub(crate) fn write(disk: &dyn Disk, dir: &Path, fold: &Fold) -> Result<Staged, SnapshotError> {
         let level = fold.state.site.as_ref().map_or(0, |site| site.feature_level);
         let may_fit = level < ENTRIES_FROM_LEVEL && fold.state.bytes() <= MAX_PAYLOAD as u64;
         if may_fit && let Some(staged) = Staged::write_whole(disk, dir, fold)? {
@@ -65,7 +65,7 @@ impl Staged {
     }
 
     /// Writes the state in the given manifest format.
-    pub fn write_as(disk: &dyn Disk, dir: &Path, fold: &Fold, format: u16) -> Result<Staged, SnapshotError> {
+    pub(crate) fn write_as(disk: &dyn Disk, dir: &Path, fold: &Fold, format: u16) -> Result<Staged, SnapshotError> {
         match format {
             MANIFEST_FORMAT => Staged::write_whole(disk, dir, fold)?.ok_or(SnapshotError::Format(format)),
             _ => Staged::write_entries(disk, dir, fold),
@@ -93,13 +93,13 @@ impl Staged {
     }
 
     /// Renames the file to its content hash. Durable on return.
-    pub fn publish(self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+    pub(crate) fn publish(self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         disk.rename(&self.path, &state_path(dir, &self.id))?;
         disk.sync_dir(dir)
     }
 }
 
-pub fn state_path(dir: &Path, state: &StateId) -> PathBuf {
+pub(crate) fn state_path(dir: &Path, state: &StateId) -> PathBuf {
     dir.join(format!("{}{}", HEXLOWER.encode(&state.hash), super::STATE_SUFFIX))
 }
 
@@ -151,7 +151,7 @@ impl Writer {
 }
 
 /// Reads the state that a manifest names.
-pub fn read(disk: &dyn Disk, dir: &Path, manifest: &Manifest) -> Result<Fold, SnapshotError> {
+pub(crate) fn read(disk: &dyn Disk, dir: &Path, manifest: &Manifest) -> Result<Fold, SnapshotError> {
     let path = state_path(dir, &manifest.state);
     let mut reader = Reader::open(disk, path, manifest.state)?;
     let fold = match manifest.format {
@@ -188,7 +188,7 @@ fn check_feature_level(state: &State) -> Result<(), SnapshotError> {
 }
 
 /// blake3 of a whole file, read in pieces.
-pub fn hash_file(file: &dyn DiskFile) -> Result<[u8; 32], DiskError> {
+pub(crate) fn hash_file(file: &dyn DiskFile) -> Result<[u8; 32], DiskError> {
     let (len, mut offset, mut hasher) = (file.len()?, 0, blake3::Hasher::new());
     let mut chunk = vec![0; CHUNK_BYTES];
     while offset < len {

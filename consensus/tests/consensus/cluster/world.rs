@@ -22,13 +22,13 @@ use statemachine::state::{Capacity, Created, Fingerprint, RunStrategy, TokenPurp
 use statemachine::{BootId, HostId, Seq, SiteId, TokenId};
 use uuid::Uuid;
 
-pub const FIRST: HostId = HostId(1);
+pub(crate) const FIRST: HostId = HostId(1);
 /// Long enough for a loaded machine. A test that waits longer has failed.
-pub const TIMEOUT: Duration = Duration::from_secs(40);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Records fatal errors instead of exiting the test process.
 #[derive(Clone, Default)]
-pub struct Exits(Arc<Mutex<Vec<String>>>);
+pub(crate) struct Exits(Arc<Mutex<Vec<String>>>);
 
 impl Exit for Exits {
     fn fatal(&self, why: &dyn Display) {
@@ -37,7 +37,7 @@ impl Exit for Exits {
 }
 
 impl Exits {
-    pub fn seen(&self) -> Vec<String> {
+    pub(crate) fn seen(&self) -> Vec<String> {
         self.0.lock().unwrap().clone()
     }
 }
@@ -59,7 +59,7 @@ enum Net {
     Quic(Box<ClusterCa>),
 }
 
-pub struct Site {
+pub(crate) struct Site {
     net: Net,
     machines: BTreeMap<HostId, Machine>,
     pub exits: Exits,
@@ -68,21 +68,21 @@ pub struct Site {
 }
 
 impl Site {
-    pub async fn over_memory() -> Site {
+    pub(crate) async fn over_memory() -> Site {
         Site::found(Net::Memory(MemoryNetwork::new()), |_| ()).await
     }
 
-    pub async fn over_memory_with(config: fn(&mut NodeConfig)) -> Site {
+    pub(crate) async fn over_memory_with(config: fn(&mut NodeConfig)) -> Site {
         Site::found(Net::Memory(MemoryNetwork::new()), config).await
     }
 
-    pub async fn over_quic() -> Site {
+    pub(crate) async fn over_quic() -> Site {
         let ca = ClusterCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
         Site::found(Net::Quic(Box::new(ca)), |_| ()).await
     }
 
     /// Three hosts that vote.
-    pub async fn of_three(mut self) -> Site {
+    pub(crate) async fn of_three(mut self) -> Site {
         self.join().await;
         self.join().await;
         self.settle(3).await;
@@ -105,7 +105,7 @@ impl Site {
     }
 
     /// A new host joins, starts, and reports.
-    pub async fn join(&mut self) -> HostId {
+    pub(crate) async fn join(&mut self) -> HostId {
         self.counter += 1;
         let number = self.counter + 1;
         let mut secret_hash = [0; 32];
@@ -131,7 +131,7 @@ impl Site {
     }
 
     /// Reconciles the membership, as the leader's hostd does, until every host sees this many voters.
-    pub async fn settle(&self, voters: usize) {
+    pub(crate) async fn settle(&self, voters: usize) {
         self.until("the membership settles", async || {
             for node in self.nodes() {
                 if node.leadership().borrow().ready_session().is_some() {
@@ -166,7 +166,7 @@ impl Site {
     }
 
     /// Starts a machine's node from its disk.
-    pub async fn start(&mut self, host: HostId) {
+    pub(crate) async fn start(&mut self, host: HostId) {
         let machine = &self.machines[&host];
         let mut platform = Platform { exit: Arc::new(self.exits.clone()), ..Platform::real() };
         let mut config = NodeConfig::new("/data", "0.0.0.0:0".parse().unwrap(), machine.address.clone());
@@ -194,52 +194,52 @@ impl Site {
     }
 
     /// The host's disk, in a site with the memory transport.
-    pub fn disk(&self, host: HostId) -> MemoryDisk {
+    pub(crate) fn disk(&self, host: HostId) -> MemoryDisk {
         self.machines[&host].disk.clone()
     }
 
     /// Gives a stopped host another disk.
-    pub fn replace_disk(&mut self, host: HostId, disk: MemoryDisk) {
+    pub(crate) fn replace_disk(&mut self, host: HostId, disk: MemoryDisk) {
         self.machines.get_mut(&host).unwrap().disk = disk;
     }
 
     /// The leader, and the other hosts from the oldest.
-    pub async fn roles<const OTHERS: usize>(&self) -> (HostId, [HostId; OTHERS]) {
+    pub(crate) async fn roles<const OTHERS: usize>(&self) -> (HostId, [HostId; OTHERS]) {
         let leader = self.leader().await;
         let others: Vec<HostId> = self.hosts().into_iter().filter(|host| *host != leader).collect();
         (leader, others.try_into().unwrap())
     }
 
     /// Removes the host's machine permanently.
-    pub fn forget(&mut self, host: HostId) {
+    pub(crate) fn forget(&mut self, host: HostId) {
         self.machines.remove(&host);
     }
 
-    pub async fn stop(&mut self, host: HostId) {
+    pub(crate) async fn stop(&mut self, host: HostId) {
         let node = self.machines.get_mut(&host).unwrap().node.take().unwrap();
         tokio::time::timeout(TIMEOUT, node.close()).await.unwrap();
     }
 
-    pub fn node(&self, host: HostId) -> Node {
+    pub(crate) fn node(&self, host: HostId) -> Node {
         self.machines[&host].node.clone().unwrap()
     }
 
-    pub fn nodes(&self) -> impl Iterator<Item = Node> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = Node> {
         self.machines.values().filter_map(|machine| machine.node.clone())
     }
 
-    pub fn hosts(&self) -> Vec<HostId> {
+    pub(crate) fn hosts(&self) -> Vec<HostId> {
         self.machines.keys().copied().collect()
     }
 
-    pub fn switchboard(&self) -> &MemoryNetwork {
+    pub(crate) fn switchboard(&self) -> &MemoryNetwork {
         match &self.net {
             Net::Memory(switchboard) => switchboard,
             Net::Quic(_) => panic!("this site has real links"),
         }
     }
 
-    pub fn ca(&self) -> &ClusterCa {
+    pub(crate) fn ca(&self) -> &ClusterCa {
         match &self.net {
             Net::Quic(ca) => ca,
             Net::Memory(_) => panic!("this site has no certificates"),
@@ -247,7 +247,7 @@ impl Site {
     }
 
     /// Waits for a ready leader.
-    pub async fn leader(&self) -> HostId {
+    pub(crate) async fn leader(&self) -> HostId {
         let mut found = None;
         self.until("a leader is elected", async || {
             let ready = |node: &Node| node.leadership().borrow().ready_session().is_some();
@@ -259,7 +259,7 @@ impl Site {
     }
 
     /// Proposes through any host until the command is accepted, as a client with a key does.
-    pub async fn accept(&self, request: Request) -> Answer {
+    pub(crate) async fn accept(&self, request: Request) -> Answer {
         let mut answer = None;
         self.until("a command is accepted", async || {
             for node in self.nodes() {
@@ -277,7 +277,7 @@ impl Site {
     }
 
     /// Proposes through one host, and retries like a client while there is no leader.
-    pub async fn accept_at(&self, host: HostId, request: Request) -> Answer {
+    pub(crate) async fn accept_at(&self, host: HostId, request: Request) -> Answer {
         let mut answer = None;
         self.until("a command is accepted by way of one host", async || {
             match self.node(host).propose(request.clone()).await {
@@ -292,7 +292,7 @@ impl Site {
     }
 
     /// A linearizable read on one host, retried while there is no leader.
-    pub async fn read_at(&self, host: HostId) -> Seq {
+    pub(crate) async fn read_at(&self, host: HostId) -> Seq {
         let mut seq = None;
         self.until("a read succeeds", async || {
             seq = self.node(host).read_index().await.ok();
@@ -303,7 +303,7 @@ impl Site {
     }
 
     /// Waits until all running nodes have the same head, at least the highest at the time of the call.
-    pub async fn agree(&self) {
+    pub(crate) async fn agree(&self) {
         let furthest = self.nodes().map(|node| node.fold().head.seq).max().unwrap();
         self.until("all hosts agree", async || {
             let folds: Vec<_> = self.nodes().map(|node| node.fold()).collect();
@@ -321,7 +321,7 @@ impl Site {
     }
 
     /// Polls until the condition holds, and panics with the nodes' statuses on timeout.
-    pub async fn until(&self, what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    pub(crate) async fn until(&self, what: &str, mut holds: impl AsyncFnMut() -> bool) {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         while !holds().await {
             if tokio::time::Instant::now() > deadline {
@@ -333,24 +333,24 @@ impl Site {
     }
 }
 
-pub fn identity(ca: &ClusterCa, host: HostId) -> Identity {
+pub(crate) fn identity(ca: &ClusterCa, host: HostId) -> Identity {
     identity_of(ca, host, now_ms())
 }
 
 /// An identity that was issued at `made_ms`.
-pub fn identity_of(ca: &ClusterCa, host: HostId, made_ms: u64) -> Identity {
+pub(crate) fn identity_of(ca: &ClusterCa, host: HostId, made_ms: u64) -> Identity {
     let key = HostKey::generate().unwrap();
     let issued =
         ca.sign_request(&key.signing_request().unwrap(), host, &[Ipv4Addr::LOCALHOST.into()], made_ms).unwrap();
     Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem()).unwrap()
 }
 
-pub fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     Platform::real().clock.wall_ms()
 }
 
 /// The first command of a site.
-pub fn genesis(address: String) -> Request {
+pub(crate) fn genesis(address: String) -> Request {
     by_root(Command::SiteInit {
         site: SiteId(Uuid::from_u128(7)),
         name: "site".to_owned(),
@@ -363,17 +363,17 @@ fn by_root(command: Command) -> Request {
     Request { actor: Actor::Root(FIRST), origin: FIRST, idempotency: None, command }
 }
 
-pub fn root(command: Command) -> Request {
+pub(crate) fn root(command: Command) -> Request {
     Request { actor: Actor::Token(ADMIN), origin: FIRST, idempotency: None, command }
 }
 
-pub fn define_vm(name: &str) -> Command {
+pub(crate) fn define_vm(name: &str) -> Command {
     let spec = VmSpec { vcpus: 1, memory_mib: 64, kernel: "/srv/vmlinuz".to_owned(), ..VmSpec::default() };
     Command::VmDefine { name: name.to_owned(), cluster: None, spec, run_strategy: RunStrategy::Halted }
 }
 
 /// A VM definition with an idempotency key, so that retries are safe.
-pub fn keyed(name: &str) -> Request {
+pub(crate) fn keyed(name: &str) -> Request {
     let idempotency = Some(IdempotencyKey { key: name.to_owned(), body_hash: [1; 32] });
     Request { idempotency, ..root(define_vm(name)) }
 }

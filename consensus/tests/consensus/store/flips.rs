@@ -45,7 +45,7 @@ async fn served(store: &Store) -> Result<Vec<u64>, String> {
 }
 
 /// Populates a directory with votes, many log segments, a truncation, a purge, two snapshots and event segments.
-pub async fn populate(world: &World) {
+pub(crate) async fn populate(world: &World) {
     let mut store = world.open().await.expect("opens");
     let mut chain = Chain::default();
     save_vote(&mut store, 1).await.expect("durable");

@@ -17,14 +17,14 @@ use statemachine::command::{Actor, IdempotencyKey};
 use statemachine::decide::FEATURE_LEVEL;
 use statemachine::{Batch, HostId, Stamp};
 
-pub type C = TypeConfig<TokioRuntime>;
+pub(crate) type C = TypeConfig<TokioRuntime>;
 
 /// Records fatal errors instead of exiting.
 #[derive(Default)]
-pub struct Fatal(Mutex<Vec<String>>);
+pub(crate) struct Fatal(Mutex<Vec<String>>);
 
 impl Fatal {
-    pub fn reasons(&self) -> Vec<String> {
+    pub(crate) fn reasons(&self) -> Vec<String> {
         self.0.lock().expect("no test panics with it").clone()
     }
 }
@@ -37,7 +37,7 @@ impl Exit for Fatal {
 
 /// One host's disk and platform.
 #[derive(Clone)]
-pub struct World {
+pub(crate) struct World {
     pub platform: Platform,
     pub disk: MemoryDisk,
     pub fatal: Arc<Fatal>,
@@ -47,7 +47,7 @@ pub struct World {
 
 impl World {
     /// Uses small segments, so that a short test crosses many of them.
-    pub fn new() -> World {
+    pub(crate) fn new() -> World {
         let disk = MemoryDisk::new();
         let fatal = Arc::new(Fatal::default());
         let platform = Platform {
@@ -66,19 +66,19 @@ impl World {
     }
 
     /// Points the platform at `self.disk`, after that was replaced.
-    pub fn on_its_disk(mut self) -> World {
+    pub(crate) fn on_its_disk(mut self) -> World {
         self.platform.disk = Arc::new(self.disk.clone());
         self
     }
 
-    pub async fn open(&self) -> Result<Store, StoreError> {
+    pub(crate) async fn open(&self) -> Result<Store, StoreError> {
         Store::open_with(self.platform.clone(), &self.dir, self.config.clone()).await
     }
 }
 
 /// The outcomes of injected faults.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Tally {
+pub(crate) struct Tally {
     pub detected: usize,
     pub harmless: usize,
     pub wrong: usize,
@@ -86,14 +86,14 @@ pub struct Tally {
 
 /// The outcomes by the affected part of the directory.
 #[derive(Default)]
-pub struct Tallies(BTreeMap<String, Tally>);
+pub(crate) struct Tallies(BTreeMap<String, Tally>);
 
 impl Tallies {
-    pub fn of(&mut self, path: &Path) -> &mut Tally {
+    pub(crate) fn of(&mut self, path: &Path) -> &mut Tally {
         self.0.entry(part(path)).or_default()
     }
 
-    pub fn print(&self, what: &str) {
+    pub(crate) fn print(&self, what: &str) {
         println!("{what:<12} {:>7} {:>9} {:>9} {:>6}", "cases", "detected", "harmless", "wrong");
         for (part, Tally { detected, harmless, wrong }) in &self.0 {
             println!("{part:<12} {:>7} {detected:>9} {harmless:>9} {wrong:>6}", detected + harmless + wrong);
@@ -107,50 +107,50 @@ fn part(path: &Path) -> String {
     below.components().next().map_or("data".into(), |part| part.as_os_str().to_string_lossy().into_owned())
 }
 
-pub fn runtime() -> tokio::runtime::Runtime {
+pub(crate) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime starts")
 }
 
-pub fn log_id(term: u64, index: u64) -> LogId {
+pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(LeaderId::new(term, 1).to_committed(), index)
 }
 
-pub fn vote(term: u64) -> Vote {
+pub(crate) fn vote(term: u64) -> Vote {
     Vote { leader_id: LeaderId::new(term, 1), committed: true }
 }
 
-pub fn entry(term: u64, index: u64, batches: Vec<SealedBatch>) -> Entry {
+pub(crate) fn entry(term: u64, index: u64, batches: Vec<SealedBatch>) -> Entry {
     Entry { log_id: log_id(term, index), payload: Payload::Normal(Proposal::new(batches)) }
 }
 
-pub fn blank(term: u64, index: u64) -> Entry {
+pub(crate) fn blank(term: u64, index: u64) -> Entry {
     Entry { log_id: log_id(term, index), payload: Payload::Blank }
 }
 
 /// Seals batches one after the other, as a decider would.
 #[derive(Clone, Default)]
-pub struct Chain {
+pub(crate) struct Chain {
     pub head: Head,
 }
 
 impl Chain {
-    pub fn next(&mut self) -> SealedBatch {
+    pub(crate) fn next(&mut self) -> SealedBatch {
         self.seal(Vec::new())
     }
 
     /// The first batch of a site.
-    pub fn site_init(&mut self) -> SealedBatch {
+    pub(crate) fn site_init(&mut self) -> SealedBatch {
         self.site_init_at(FEATURE_LEVEL)
     }
 
     /// The first batch of a site at a given feature level.
-    pub fn site_init_at(&mut self, feature_level: u32) -> SealedBatch {
+    pub(crate) fn site_init_at(&mut self, feature_level: u32) -> SealedBatch {
         let (site, ca) = (statemachine::SiteId(Default::default()), statemachine::state::Fingerprint([1; 32]));
         let event = statemachine::event::SiteInitialised { site, name: "site".to_owned(), ca, feature_level };
         self.seal(vec![event.into()])
     }
 
-    pub fn seal(&mut self, events: Vec<statemachine::Event>) -> SealedBatch {
+    pub(crate) fn seal(&mut self, events: Vec<statemachine::Event>) -> SealedBatch {
         let seq = self.head.seq.next();
         let batch = Batch {
             previous: self.head,
@@ -168,7 +168,7 @@ impl Chain {
     }
 
     /// Entries `indexes` of `term`, two batches each.
-    pub fn entries(&mut self, term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {
+    pub(crate) fn entries(&mut self, term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {
         let mut entry = |index| {
             let proposal = Proposal::new(vec![self.next(), self.next()]);
             Entry { log_id: log_id(term, index), payload: Payload::Normal(proposal) }
@@ -178,7 +178,7 @@ impl Chain {
 }
 
 /// Submits entries to the log. The returned future completes when they are durable.
-pub async fn begin_append(
+pub(crate) async fn begin_append(
     store: &mut Store,
     entries: Vec<Entry>,
 ) -> std::io::Result<impl Future<Output = std::io::Result<()>> + use<>> {
@@ -189,40 +189,40 @@ pub async fn begin_append(
 }
 
 /// Appends and waits until the entries are durable.
-pub async fn append(store: &mut Store, entries: Vec<Entry>) -> std::io::Result<()> {
+pub(crate) async fn append(store: &mut Store, entries: Vec<Entry>) -> std::io::Result<()> {
     begin_append(store, entries).await?.await
 }
 
-pub async fn save_vote(store: &mut Store, term: u64) -> std::io::Result<()> {
+pub(crate) async fn save_vote(store: &mut Store, term: u64) -> std::io::Result<()> {
     RaftLogStorage::<C>::save_vote(&mut store.log, &vote(term)).await
 }
 
-pub async fn truncate(store: &mut Store, last: Option<LogId>) -> std::io::Result<()> {
+pub(crate) async fn truncate(store: &mut Store, last: Option<LogId>) -> std::io::Result<()> {
     RaftLogStorage::<C>::truncate_after(&mut store.log, last).await
 }
 
-pub async fn purge(store: &mut Store, upto: LogId) -> std::io::Result<()> {
+pub(crate) async fn purge(store: &mut Store, upto: LogId) -> std::io::Result<()> {
     RaftLogStorage::<C>::purge(&mut store.log, upto).await
 }
 
-pub async fn apply(store: &mut Store, entries: Vec<Entry>) -> std::io::Result<()> {
+pub(crate) async fn apply(store: &mut Store, entries: Vec<Entry>) -> std::io::Result<()> {
     let items = futures::stream::iter(entries.into_iter().map(|entry| Ok((entry, None))));
     RaftStateMachine::<C>::apply(&mut store.state_machine, items).await
 }
 
-pub async fn build_snapshot(store: &mut Store) -> std::io::Result<consensus::types::Snapshot> {
+pub(crate) async fn build_snapshot(store: &mut Store) -> std::io::Result<consensus::types::Snapshot> {
     let mut builder = RaftStateMachine::<C>::get_snapshot_builder(&mut store.state_machine).await;
     openraft::storage::RaftSnapshotBuilder::<C>::build_snapshot(&mut builder).await
 }
 
 /// All entries that the log holds.
-pub async fn all_entries(store: &Store) -> Vec<Entry> {
+pub(crate) async fn all_entries(store: &Store) -> Vec<Entry> {
     let mut reader = store.log.reader();
     RaftLogReader::<C>::try_get_log_entries(&mut reader, ..).await.expect("the log is readable")
 }
 
 /// Seqs of all events that are served, read in small steps from the oldest.
-pub async fn all_seqs(store: &Store) -> Vec<u64> {
+pub(crate) async fn all_seqs(store: &Store) -> Vec<u64> {
     let mut after = statemachine::Seq(store.events.oldest().0 - 1);
     let mut seqs = Vec::new();
     loop {
@@ -237,7 +237,7 @@ pub async fn all_seqs(store: &Store) -> Vec<u64> {
 }
 
 /// Closes the stores, as in a clean shutdown.
-pub async fn close(store: Store) {
+pub(crate) async fn close(store: Store) {
     let closing = store.closing.clone();
     drop(store);
     closing.closed().await;

@@ -14,7 +14,7 @@ const COMPRESSED: u64 = 1 << 62;
 const ZEROS: u64 = 1;
 
 /// Overlays this image's data on `head`. `None` if the image cannot be read.
-pub fn over(path: &Path, mut head: Vec<u8>) -> Option<Vec<u8>> {
+pub(crate) fn over(path: &Path, mut head: Vec<u8>) -> Option<Vec<u8>> {
     let (mut file, mut start) = (&File::open(path).ok()?, Vec::new());
     file.take(HEADER_REGION_BYTES as u64).read_to_end(&mut start).ok()?;
     let header = header::parse(path, &start, file.seek(SeekFrom::End(0)).ok()?).ok()?;

@@ -5,64 +5,64 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream};
 
 use super::wire::MARK;
 
-pub struct FakeGuest {
+pub(crate) struct FakeGuest {
     stream: BufReader<DuplexStream>,
 }
 
 /// A stream for a client, and the guest at its other end.
-pub fn pair() -> (DuplexStream, FakeGuest) {
+pub(crate) fn pair() -> (DuplexStream, FakeGuest) {
     let (near, far) = tokio::io::duplex(16 << 10);
     (near, FakeGuest { stream: BufReader::new(far) })
 }
 
 impl FakeGuest {
     /// The next request, or `None` if the client has disconnected. Sync markers are skipped, as by a real agent.
-    pub async fn try_request(&mut self) -> Option<Value> {
+    pub(crate) async fn try_request(&mut self) -> Option<Value> {
         let mut line = Vec::new();
         self.stream.read_until(b'\n', &mut line).await.ok().filter(|count| *count > 0)?;
         let request = line.rsplit(|byte| *byte == MARK).next().unwrap_or_default();
         Some(serde_json::from_slice(request).expect("a request is JSON"))
     }
 
-    pub async fn request(&mut self) -> Value {
+    pub(crate) async fn request(&mut self) -> Value {
         self.try_request().await.expect("the client sends a request")
     }
 
     /// Asserts that the next request is `command`, and returns its arguments.
-    pub async fn expect(&mut self, command: &str) -> Value {
+    pub(crate) async fn expect(&mut self, command: &str) -> Value {
         let request = self.request().await;
         assert_eq!(request["execute"], command, "{request}");
         request["arguments"].clone()
     }
 
-    pub async fn write_raw(&mut self, bytes: &[u8]) {
+    pub(crate) async fn write_raw(&mut self, bytes: &[u8]) {
         // The client may have disconnected.
         let _ = self.stream.write_all(bytes).await;
         let _ = self.stream.flush().await;
     }
 
-    pub async fn answer(&mut self, value: Value) {
+    pub(crate) async fn answer(&mut self, value: Value) {
         self.write_raw(format!("{}\n", json!({ "return": value })).as_bytes()).await;
     }
 
-    pub async fn refuse(&mut self, message: &str) {
+    pub(crate) async fn refuse(&mut self, message: &str) {
         let error = json!({ "error": { "class": "GenericError", "desc": message } });
         self.write_raw(format!("{error}\n").as_bytes()).await;
     }
 
-    pub async fn answer_sync(&mut self, arguments: &Value) {
+    pub(crate) async fn answer_sync(&mut self, arguments: &Value) {
         let mut line = vec![MARK];
         line.extend(format!("{}\n", json!({ "return": arguments["id"] })).as_bytes());
         self.write_raw(&line).await;
     }
 
-    pub async fn sync(&mut self) {
+    pub(crate) async fn sync(&mut self) {
         let arguments = self.expect("guest-sync-delimited").await;
         self.answer_sync(&arguments).await;
     }
 
     /// Handles a sync and then expects `command`.
-    pub async fn sync_then(&mut self, command: &str) -> Value {
+    pub(crate) async fn sync_then(&mut self, command: &str) -> Value {
         self.sync().await;
         self.expect(command).await
     }

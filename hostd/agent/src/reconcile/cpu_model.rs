@@ -10,7 +10,7 @@ use thiserror::Error;
 use crate::text;
 
 #[derive(Debug, Error)]
-pub enum ProcessorError {
+pub(crate) enum ProcessorError {
     #[error("cannot run `{program} processor`: {source}")]
     Run {
         program: String,
@@ -28,7 +28,7 @@ pub enum ProcessorError {
 }
 
 /// Runs the VMM, which queries KVM. Blocking.
-pub fn look(vmm: &Path) -> Result<HostProcessor, ProcessorError> {
+pub(crate) fn look(vmm: &Path) -> Result<HostProcessor, ProcessorError> {
     let program = || vmm.display().to_string();
     let done = Command::new(vmm).arg("processor").stdin(Stdio::null()).output();
     let done = done.map_err(|source| ProcessorError::Run { program: program(), source })?;
@@ -42,7 +42,7 @@ pub fn look(vmm: &Path) -> Result<HostProcessor, ProcessorError> {
 
 /// Converts a CPU model to the VMM's type. A cluster model that was unresolved when the guest got its permit becomes
 /// the host model.
-pub fn for_vmm(model: CpuModel) -> vmm_control::CpuModel {
+pub(crate) fn for_vmm(model: CpuModel) -> vmm_control::CpuModel {
     use vmm_control::CpuModel as VmmModel;
     match model {
         CpuModel::Cluster | CpuModel::Host => VmmModel::Host,

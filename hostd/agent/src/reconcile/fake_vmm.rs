@@ -16,10 +16,10 @@ use vmm_control::{Call, ExitReason, ExitReport, Hello, Message, Reply, Request, 
 const ARGUMENTS: &str = "QUORATE_FAKE_VMM";
 
 /// A file with one `start EPOCH PID` line per process, followed by the calls that it received.
-pub const JOURNAL: &str = "journal";
+pub(crate) const JOURNAL: &str = "journal";
 
 /// Writes the script that replaces the `vmm` binary.
-pub fn install(dir: &Path) -> PathBuf {
+pub(crate) fn install(dir: &Path) -> PathBuf {
     let path = dir.join("vmm");
     let binary = std::env::current_exe().expect("the path of the test binary");
     let test = "reconcile::fake_vmm::process";

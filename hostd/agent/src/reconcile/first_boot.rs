@@ -12,7 +12,7 @@ use super::run_dir::RunDir;
 
 /// The disk's serial in the guest and its id in the VMM. It cannot collide, because device ids in a definition have no
 /// capital letters.
-pub const DISK: &str = "CIDATA";
+pub(crate) const DISK: &str = "CIDATA";
 
 #[derive(Debug, Error)]
 pub enum FirstBootError {
@@ -26,7 +26,7 @@ pub enum FirstBootError {
 }
 
 /// The seed disk image.
-pub fn image(
+pub(crate) fn image(
     vm: VmId,
     spec: &VmSpec,
     first_boot: &FirstBoot,
@@ -36,7 +36,7 @@ pub fn image(
 }
 
 /// The VMM configuration of the seed disk.
-pub fn disk(run_dir: &RunDir) -> DiskConfig {
+pub(crate) fn disk(run_dir: &RunDir) -> DiskConfig {
     DiskConfig {
         id: DISK.to_owned(),
         path: run_dir.seed_file(),

@@ -13,7 +13,7 @@ use statemachine::state::{HostMachine, HostNic};
 use crate::kernel;
 use crate::text::one_line;
 
-pub fn look() -> HostMachine {
+pub(crate) fn look() -> HostMachine {
     let dmi = |name: &str| read_line(&format!("/sys/class/dmi/id/{name}"));
     let (sockets, cores) = topology(Path::new("/sys/devices/system/cpu"));
     let host = kernel::host();

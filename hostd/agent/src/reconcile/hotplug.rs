@@ -26,7 +26,7 @@ use super::run_dir::RunDir;
 use crate::network::{NetworkError, Networks};
 
 #[derive(Debug, Error)]
-pub enum PlugError {
+pub(crate) enum PlugError {
     #[error(transparent)]
     Files(#[from] GuestFilesError),
     #[error("{0}")]
@@ -64,7 +64,7 @@ pub enum PlugError {
 /// Hot-plugs a device. On return, the VMM is opening it or never will. There is no timeout, because an abandoned
 /// request could still be executed after the disk has been attached to another VM (S2). The VMM's status and notices
 /// show whether the guest gets the device.
-pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Result<(), PlugError> {
+pub(crate) fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Result<(), PlugError> {
     match device {
         Device::Disk(disk) => {
             // Storage may hang indefinitely, so connect to the VMM and check its epoch only after the files are open.
@@ -117,7 +117,13 @@ fn open(disk: &DiskConfig) -> Result<Vec<OwnedFd>, PlugError> {
 }
 
 /// Passes the files of a disk to the VMM that requested them. A VMM that no longer needs them rejects them.
-pub fn hand_files(launcher: &Launcher, vm: VmId, epoch: Epoch, disk: &str, spec: &VmSpec) -> Result<(), PlugError> {
+pub(crate) fn hand_files(
+    launcher: &Launcher,
+    vm: VmId,
+    epoch: Epoch,
+    disk: &str,
+    spec: &VmSpec,
+) -> Result<(), PlugError> {
     let config = match spec.disks.iter().find(|known| known.id == disk) {
         Some(known) => {
             launcher.stored.wait_for_local_record(&known.path);
@@ -140,7 +146,13 @@ pub fn hand_files(launcher: &Launcher, vm: VmId, epoch: Epoch, disk: &str, spec:
 }
 
 /// Changes the medium of a CD-ROM drive. An empty `image` empties the drive.
-pub fn set_medium(launcher: &Launcher, vm: VmId, epoch: Epoch, drive: &str, image: &str) -> Result<(), PlugError> {
+pub(crate) fn set_medium(
+    launcher: &Launcher,
+    vm: VmId,
+    epoch: Epoch,
+    drive: &str,
+    image: &str,
+) -> Result<(), PlugError> {
     let drive = drive.to_owned();
     let failed = |source| PlugError::Disk { id: drive.clone(), source };
     let (name, bytes, files) = match image {
@@ -163,7 +175,7 @@ pub(super) fn set_link(launcher: &Launcher, vm: VmId, epoch: Epoch, nic: String,
 }
 
 /// Requests that the guest release a device. Succeeds if the device is already gone.
-pub fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Result<(), PlugError> {
+pub(crate) fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Result<(), PlugError> {
     match ControlConnection::to(launcher, vm, epoch)?.execute(Call::Unplug { id: device.to_owned(), force: false }, &[])
     {
         Err(PlugError::Refused(fault)) if fault.code == ErrorCode::NotFound => Ok(()),
@@ -173,7 +185,7 @@ pub fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Resu
 
 /// A dedicated control connection, because requests may carry descriptors. It is bound to the VMM of one epoch, so its
 /// requests cannot reach a later VMM, which may have no right to the device (S2).
-pub struct ControlConnection {
+pub(crate) struct ControlConnection {
     path: PathBuf,
     reader: BufReader<UnixStream>,
     /// The VMM's protocol version.
@@ -185,7 +197,7 @@ impl ControlConnection {
         ControlConnection::at(RunDir::of(&launcher.vms_dir, vm).control_socket(), vm, epoch)
     }
 
-    pub fn at(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<ControlConnection, PlugError> {
+    pub(crate) fn at(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<ControlConnection, PlugError> {
         ControlConnection::with_timeout(path, vm, epoch, None)
     }
 
@@ -207,17 +219,17 @@ impl ControlConnection {
         }
     }
 
-    pub fn answer<T: DeserializeOwned>(&mut self, call: Call) -> Result<T, PlugError> {
+    pub(crate) fn answer<T: DeserializeOwned>(&mut self, call: Call) -> Result<T, PlugError> {
         let response = self.call(call, &[])?.unwrap_or_default();
         serde_json::from_value(response).map_err(|error| PlugError::Nonsense(error.to_string()))
     }
 
     /// Makes a call that turns this connection into a raw byte stream.
-    pub fn into_stream(mut self, call: Call) -> Result<impl Read, PlugError> {
+    pub(crate) fn into_stream(mut self, call: Call) -> Result<impl Read, PlugError> {
         self.execute(call, &[]).map(|()| self.reader)
     }
 
-    pub fn execute(&mut self, call: Call, descriptors: &[OwnedFd]) -> Result<(), PlugError> {
+    pub(crate) fn execute(&mut self, call: Call, descriptors: &[OwnedFd]) -> Result<(), PlugError> {
         self.call(call, descriptors).map(drop)
     }
 

@@ -38,7 +38,7 @@ pub(super) struct Health {
 
 impl Health {
     /// A guest that `was_healthy` on another host or under an earlier hostd may be rebooting, so it gets a grace period.
-    pub fn new(was_healthy: bool) -> Health {
+    pub(crate) fn new(was_healthy: bool) -> Health {
         Health {
             was_healthy,
             failures: 0,
@@ -50,18 +50,18 @@ impl Health {
         }
     }
 
-    pub fn was_healthy(&self) -> bool {
+    pub(crate) fn was_healthy(&self) -> bool {
         self.was_healthy
     }
 
     /// Records that the guest is paused, migrating or stopping. That time does not count against a grace period.
-    pub fn skip(&mut self) {
+    pub(crate) fn skip(&mut self) {
         self.failures = 0;
         self.probed_at = None;
     }
 
     /// Returns whether to reset the guest.
-    pub fn record(&mut self, round: ProbeRound, now: Duration) -> bool {
+    pub(crate) fn record(&mut self, round: ProbeRound, now: Duration) -> bool {
         let elapsed = self.probed_at.replace(now).map_or(Duration::ZERO, |at| now.saturating_sub(at));
         self.boot_grace_left = self.boot_grace_left.saturating_sub(elapsed);
         self.was_healthy |= round.passed;

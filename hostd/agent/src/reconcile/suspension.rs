@@ -30,7 +30,7 @@ const CONNECT_ATTEMPTS: usize = 300;
 const PART: &str = "part";
 
 #[derive(Debug, Error)]
-pub enum SuspendError {
+pub(crate) enum SuspendError {
     #[error("cannot write {path}: {source}; check the free space")]
     Write {
         path: PathBuf,
@@ -51,16 +51,16 @@ pub enum SuspendError {
 
 /// The directory of state files. Only root has access, because the files contain guest memory.
 #[derive(Debug, Clone)]
-pub struct SuspendedGuests {
+pub(crate) struct SuspendedGuests {
     dir: PathBuf,
 }
 
 impl SuspendedGuests {
-    pub fn at(dir: PathBuf) -> SuspendedGuests {
+    pub(crate) fn at(dir: PathBuf) -> SuspendedGuests {
         SuspendedGuests { dir }
     }
 
-    pub fn path(&self, vm: VmId, suspension: MigrationId) -> PathBuf {
+    pub(crate) fn path(&self, vm: VmId, suspension: MigrationId) -> PathBuf {
         self.dir.join(format!("{vm}.{suspension}"))
     }
 
@@ -69,7 +69,7 @@ impl SuspendedGuests {
     }
 
     /// Lists the suspended guests and deletes partial files. Blocking.
-    pub fn look(&self) -> io::Result<BTreeSet<(VmId, MigrationId)>> {
+    pub(crate) fn look(&self) -> io::Result<BTreeSet<(VmId, MigrationId)>> {
         let entries = match fs::read_dir(&self.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
             entries => entries?,
@@ -93,7 +93,7 @@ impl SuspendedGuests {
     }
 
     /// Saves the guest behind this control socket and leaves it paused. Returns the file size in bytes.
-    pub async fn save(&self, socket: &Path, vm: VmId, suspension: MigrationId) -> Result<u64, SuspendError> {
+    pub(crate) async fn save(&self, socket: &Path, vm: VmId, suspension: MigrationId) -> Result<u64, SuspendError> {
         let whole = self.path(vm, suspension);
         let part = self.part(vm, suspension);
         let saved = self.write(socket, suspension, &part).await;
@@ -113,7 +113,7 @@ impl SuspendedGuests {
     }
 
     /// Creates the directory and syncs its parent, so that it is as durable as its files.
-    pub fn make(&self) -> io::Result<()> {
+    pub(crate) fn make(&self) -> io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         self.dir.parent().map_or(Ok(()), |above| fs::File::open(above)?.sync_all())
     }
@@ -134,7 +134,7 @@ impl SuspendedGuests {
     }
 
     /// Sends the state file to the VMM behind this control socket. The VMM's status or exit shows the result.
-    pub async fn resume(&self, socket: &Path, vm: VmId, suspension: MigrationId) -> Result<(), SuspendError> {
+    pub(crate) async fn resume(&self, socket: &Path, vm: VmId, suspension: MigrationId) -> Result<(), SuspendError> {
         let path = self.path(vm, suspension);
         let failed = |source| SuspendError::Read { path: path.clone(), source };
         let mut file = BufReader::with_capacity(BUFFER_BYTES, File::open(&path).await.map_err(failed)?);
@@ -149,7 +149,7 @@ impl SuspendedGuests {
 
     /// Deletes a state file, even one that is being written. The partial name goes first, so that a concurrent rename
     /// has either finished or fails. Blocking.
-    pub fn discard(&self, vm: VmId, suspension: MigrationId) -> io::Result<()> {
+    pub(crate) fn discard(&self, vm: VmId, suspension: MigrationId) -> io::Result<()> {
         for path in [self.part(vm, suspension), self.path(vm, suspension)] {
             match fs::remove_file(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}

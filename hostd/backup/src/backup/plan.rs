@@ -50,7 +50,7 @@ pub(super) struct PartPlan {
 type FromParent<T> = Result<Result<T, String>>;
 
 impl Plan {
-    pub fn new(
+    pub(crate) fn new(
         repository: &Repository,
         reader: &BlobReader,
         order: &BackupOrder,

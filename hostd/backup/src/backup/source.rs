@@ -46,7 +46,7 @@ pub(super) enum File {
 type Entry = ReadSourceEntry<File>;
 
 impl Source {
-    pub fn new(plan: Arc<Plan>, backend: Arc<Backend>, environment: Arc<dyn Environment>) -> Self {
+    pub(crate) fn new(plan: Arc<Plan>, backend: Arc<Backend>, environment: Arc<dyn Environment>) -> Self {
         let changed_sizes = plan.disks.iter().flat_map(|disk| {
             let changed = disk.parts.iter().filter(|part| part.parent_mtime.is_none());
             changed.map(|part| layout::part_size(part.number, disk.disk.size_bytes))
@@ -66,23 +66,23 @@ impl Source {
     }
 
     /// The first error in reading a disk or writing the repository, which the archiver may have ignored.
-    pub fn error(&self) -> Option<Error> {
+    pub(crate) fn error(&self) -> Option<Error> {
         self.0.read_error.get().cloned().or_else(|| self.0.backend.write_error())
     }
 
     /// Fails if the archiver took a changed part from the parent.
-    pub fn check_all_read(&self) -> Result<()> {
+    pub(crate) fn check_all_read(&self) -> Result<()> {
         match self.0.changed_bytes_read.load(Ordering::Relaxed) {
             read if read == self.0.changed_bytes => Ok(()),
             read => Err(Error::other(format!("only {read} of {} changed bytes were read", self.0.changed_bytes))),
         }
     }
 
-    pub fn changed_bytes(&self) -> u64 {
+    pub(crate) fn changed_bytes(&self) -> u64 {
         self.0.changed_bytes
     }
 
-    pub fn read_bytes(&self) -> u64 {
+    pub(crate) fn read_bytes(&self) -> u64 {
         self.0.read_bytes.load(Ordering::Relaxed)
     }
 

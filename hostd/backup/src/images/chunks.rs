@@ -28,7 +28,7 @@ pub(super) struct ChunkReader {
 }
 
 impl ChunkReader {
-    pub fn open(repository: &Repository) -> Result<Self> {
+    pub(crate) fn open(repository: &Repository) -> Result<Self> {
         let options = OptionsBuilder::new()
             .shards(1)
             .estimated_items_capacity(CACHED_CHUNKS)
@@ -42,16 +42,16 @@ impl ChunkReader {
         Ok(Self { repository: repository.clone(), cache, blob_reader, index_files })
     }
 
-    pub fn blob_reader(&self) -> Arc<BlobReader> {
+    pub(crate) fn blob_reader(&self) -> Arc<BlobReader> {
         lock(&self.blob_reader).clone()
     }
 
-    pub fn cached(&self, chunk: &Chunk) -> Option<Bytes> {
+    pub(crate) fn cached(&self, chunk: &Chunk) -> Option<Bytes> {
         self.cache.get(&(chunk.id, chunk.size_bytes))
     }
 
     /// Concurrent reads of one chunk fetch it once.
-    pub fn read(&self, chunk: &Chunk) -> Result<Bytes> {
+    pub(crate) fn read(&self, chunk: &Chunk) -> Result<Bytes> {
         self.cache.get_or_insert_with(&(chunk.id, chunk.size_bytes), || {
             let mut data = vec![0; chunk.size_bytes as usize];
             if split_damage(self.blob_reader().read_live_chunk(chunk, &mut data))?.is_err() {

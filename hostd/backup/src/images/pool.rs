@@ -34,7 +34,7 @@ struct ReadPoolState {
 }
 
 impl ReadPool {
-    pub fn start(timeout: Duration) -> Self {
+    pub(crate) fn start(timeout: Duration) -> Self {
         let shared = Arc::new(Shared::default());
         for shared in std::iter::repeat_n(shared.clone(), THREADS) {
             thread::spawn(move || shared.run_reads());
@@ -44,7 +44,7 @@ impl ReadPool {
         pool
     }
 
-    pub fn submit(&self, read: Read, done: Completion) {
+    pub(crate) fn submit(&self, read: Read, done: Completion) {
         let mut state = lock(&self.0.state);
         let number = state.next_number;
         state.next_number += 1;

@@ -39,7 +39,7 @@ impl From<LedgerEntry> for Record {
 }
 
 impl Record {
-    pub fn removed_ms(&self) -> Option<u64> {
+    pub(crate) fn removed_ms(&self) -> Option<u64> {
         if let Presence::Removed { at_ms, .. } = self.entry.presence { Some(at_ms) } else { None }
     }
 
@@ -63,7 +63,7 @@ pub(super) struct Records {
 }
 
 impl Records {
-    pub fn add(&mut self, record: Record) {
+    pub(crate) fn add(&mut self, record: Record) {
         let Ok(id) = record.entry.info.id.parse() else { return };
         match self.by_backup.entry(id) {
             Entry::Occupied(known) => known.into_mut().merge(record),
@@ -72,7 +72,7 @@ impl Records {
     }
 
     /// Adds the files that have not been read yet.
-    pub fn refresh(&mut self, repository: &Repository) -> Result<()> {
+    pub(crate) fn refresh(&mut self, repository: &Repository) -> Result<()> {
         for _ in 0..MAX_ATTEMPTS {
             let names = repository.store.named_files().list_names(Directory::Ledger)?;
             let mut ids: Vec<Id> = names.iter().filter_map(|name| name.parse().ok()).collect();

@@ -110,7 +110,7 @@ fn removed(mut record: Record, by: &str) -> Record {
 }
 
 impl Ledger {
-    pub fn load(repository: &Repository) -> Result<Self> {
+    pub(crate) fn load(repository: &Repository) -> Result<Self> {
         let mut records = Records::default();
         records.refresh(repository)?;
         let listed = repository.list(FileType::Snapshot)?;
@@ -172,7 +172,7 @@ impl Ledger {
     }
 
     /// The sites with a hold, by the id of the backup.
-    pub fn holders(&self, repository: &Repository) -> Result<HashMap<String, Vec<String>>> {
+    pub(crate) fn holders(&self, repository: &Repository) -> Result<HashMap<String, Vec<String>>> {
         let mut holders = HashMap::<String, Vec<String>>::new();
         for hold in site::list(repository)?.iter().filter_map(|name| Hold::parse(name)) {
             holders.entry(hold.backup.to_owned()).or_default().push(hold.site.to_owned());
@@ -187,7 +187,7 @@ impl Ledger {
     }
 
     /// Oldest first, and without the holders.
-    pub fn entries(&self) -> Vec<LedgerEntry> {
+    pub(crate) fn entries(&self) -> Vec<LedgerEntry> {
         let entries = self.records.by_backup.iter().filter_map(|(id, Record { entry, .. })| {
             let presence = match &entry.presence {
                 _ if self.present.contains(id) => Presence::Present,
@@ -201,7 +201,7 @@ impl Ledger {
         in_history_order(entries.collect(), |entry| entry)
     }
 
-    pub fn remove(&self, repository: &Repository, ids: &[Id], by: &str) -> Result<()> {
+    pub(crate) fn remove(&self, repository: &Repository, ids: &[Id], by: &str) -> Result<()> {
         let records = ids.iter().filter_map(|id| self.records.by_backup.get(id));
         let records: Vec<_> = records.map(|it| removed(it.clone(), by)).chain(self.rewritten.clone()).collect();
         files::write_with_reserve(repository, &records)?;
@@ -209,7 +209,7 @@ impl Ledger {
     }
 
     /// A full repository is left as it is, so that the removal of backups can proceed.
-    pub fn merge_if_fragmented(&self, repository: &Repository) -> Result<()> {
+    pub(crate) fn merge_if_fragmented(&self, repository: &Repository) -> Result<()> {
         if self.records.files.len() + self.unrecorded < MERGE_THRESHOLD {
             return Ok(());
         }
@@ -219,7 +219,7 @@ impl Ledger {
         }
     }
 
-    pub fn rebuild(mut self, repository: &Repository, by: &str) -> Result<()> {
+    pub(crate) fn rebuild(mut self, repository: &Repository, by: &str) -> Result<()> {
         for id in std::mem::take(&mut self.missing) {
             if let Some(record) = self.records.by_backup.remove(&id) {
                 self.records.add(removed(record, by));

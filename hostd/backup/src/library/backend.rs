@@ -31,7 +31,7 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
-    pub fn new(store: Arc<dyn Store>, cache: Option<Cache>) -> Self {
+    pub(crate) fn new(store: Arc<dyn Store>, cache: Option<Cache>) -> Self {
         let (memory, tree_packs, verified_packs, read_error, write_error, written_packs) = Default::default();
         Self {
             store,
@@ -48,43 +48,43 @@ impl Backend {
     }
 
     /// Hides the store's files of one type, and keeps new ones in memory.
-    pub fn in_memory(mut self, kind: FileType) -> Self {
+    pub(crate) fn in_memory(mut self, kind: FileType) -> Self {
         self.memory_kinds.push(kind);
         self
     }
 
     /// Hides the store's files of one type, and adds a file in memory.
-    pub fn with_file(self, kind: FileType, id: Id, data: Bytes) -> Self {
+    pub(crate) fn with_file(self, kind: FileType, id: Id, data: Bytes) -> Self {
         lock(&self.memory).push((kind, id, data));
         self.in_memory(kind)
     }
 
     /// Lists only the given files of one type.
-    pub fn with_listing(mut self, kind: FileType, listing: Vec<(Id, u32)>) -> Self {
+    pub(crate) fn with_listing(mut self, kind: FileType, listing: Vec<(Id, u32)>) -> Self {
         self.listings.push((kind, listing));
         self
     }
 
-    pub fn memory_file(&self, kind: FileType, id: &Id) -> Option<Bytes> {
+    pub(crate) fn memory_file(&self, kind: FileType, id: &Id) -> Option<Bytes> {
         lock(&self.memory).iter().find(|file| file.0 == kind && file.1 == *id).map(|file| file.2.clone())
     }
 
     /// The first read of a range that failed for a reason other than damage.
-    pub fn read_error(&self) -> Option<Error> {
+    pub(crate) fn read_error(&self) -> Option<Error> {
         self.read_error.get().cloned()
     }
 
     /// The first failed write. The library's packer often replaces that error with one about a closed channel.
-    pub fn write_error(&self) -> Option<Error> {
+    pub(crate) fn write_error(&self) -> Option<Error> {
         self.write_error.get().cloned()
     }
 
     /// The packs that the library has written, or tried to write.
-    pub fn written_packs(&self) -> Vec<Id> {
+    pub(crate) fn written_packs(&self) -> Vec<Id> {
         lock(&self.written_packs).clone()
     }
 
-    pub fn list_files(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
+    pub(crate) fn list_files(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
         if let Some((_, listing)) = self.listings.iter().find(|listing| listing.0 == kind) {
             return Ok(listing.clone());
         }
@@ -104,7 +104,7 @@ impl Backend {
     }
 
     /// Reads a file and verifies it against its id, which the library does not do.
-    pub fn read_file(&self, kind: FileType, id: &Id) -> Result<Bytes> {
+    pub(crate) fn read_file(&self, kind: FileType, id: &Id) -> Result<Bytes> {
         if let Some(data) = self.memory_file(kind, id).or_else(|| self.cache.as_ref()?.get(kind.dirname(), id)) {
             if !self.memory_kinds.contains(&kind) {
                 self.store.record_cache_read();

@@ -26,17 +26,17 @@ pub(crate) struct Cache {
 
 impl Cache {
     /// Several repositories may share one cache directory.
-    pub fn new(directory: &Path, repository: &Id) -> Self {
+    pub(crate) fn new(directory: &Path, repository: &Id) -> Self {
         Self { root: directory.join(repository.to_hex()), fresh: None }
     }
 
     /// The same cache, as if it were empty.
-    pub fn fresh(&self) -> Self {
+    pub(crate) fn fresh(&self) -> Self {
         Self { root: self.root.clone(), fresh: Some(Arc::default()) }
     }
 
     /// `kind` is the name of the file's directory in the repository.
-    pub fn get(&self, kind: &str, id: &Id) -> Option<Bytes> {
+    pub(crate) fn get(&self, kind: &str, id: &Id) -> Option<Bytes> {
         if self.fresh.as_ref().is_some_and(|fresh| !lock(fresh).contains(id)) {
             return None;
         }
@@ -45,13 +45,13 @@ impl Cache {
     }
 
     /// Verifies nothing, so [`Self::get`] must have returned this file during the same operation.
-    pub fn get_range(&self, kind: &str, id: &Id, offset: u32, length: u32) -> Option<Bytes> {
+    pub(crate) fn get_range(&self, kind: &str, id: &Id, offset: u32, length: u32) -> Option<Bytes> {
         let mut data = vec![0; length as usize];
         File::open(self.root.join(kind).join(id.to_hex())).ok()?.read_exact_at(&mut data, offset.into()).ok()?;
         Some(data.into())
     }
 
-    pub fn insert(&self, kind: &str, id: &Id, data: &[u8]) {
+    pub(crate) fn insert(&self, kind: &str, id: &Id, data: &[u8]) {
         let directory = self.root.join(kind);
         let write = || -> io::Result<()> {
             DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
@@ -62,7 +62,7 @@ impl Cache {
     }
 
     /// Evicts the files that are not in the repository's listing.
-    pub fn retain(&self, kind: &str, listing: impl Iterator<Item = Id>) {
+    pub(crate) fn retain(&self, kind: &str, listing: impl Iterator<Item = Id>) {
         let Ok(entries) = fs::read_dir(self.root.join(kind)) else { return };
         let existing: HashSet<Id> = listing.collect();
         for entry in entries.flatten() {

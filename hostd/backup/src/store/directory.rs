@@ -31,7 +31,7 @@ pub(crate) struct DirectoryStore {
 }
 
 impl DirectoryStore {
-    pub fn new(root: &Path, location: String, rate: RateLimit) -> Self {
+    pub(crate) fn new(root: &Path, location: String, rate: RateLimit) -> Self {
         Self { root: root.to_owned(), location, rate }
     }
 

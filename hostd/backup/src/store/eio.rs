@@ -21,13 +21,13 @@ pub(crate) struct EioClassifier {
 }
 
 impl EioClassifier {
-    pub fn new(store: Arc<dyn Store>) -> Self {
+    pub(crate) fn new(store: Arc<dyn Store>) -> Self {
         Self { store, unreadable: Mutex::default(), has_read_pack: AtomicBool::new(false) }
     }
 
     /// Fails if the repository is down as a whole. The page cache may still have the config file of a failed disk, so
     /// several unreadable files without any readable pack also count as an outage.
-    pub fn check_available(&self) -> Result<()> {
+    pub(crate) fn check_available(&self) -> Result<()> {
         self.read_config()?;
         let unreadable = lock(&self.unreadable);
         match unreadable.values().next() {

@@ -37,7 +37,7 @@ pub(super) struct Transport {
 
 impl Transport {
     #[expect(deprecated, reason = "ring is our only cryptography backend")]
-    pub fn new(
+    pub(crate) fn new(
         use_tls: bool,
         ca: Option<&str>,
         proxy: Option<&str>,

@@ -33,7 +33,7 @@ pub(crate) enum Directory {
 impl Directory {
     const ALL: [Self; 2] = [Self::Site, Self::Ledger];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Site => "site",
             Self::Ledger => "ledger",

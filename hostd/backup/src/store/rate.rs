@@ -13,12 +13,12 @@ pub(crate) struct RateLimit {
 }
 
 impl RateLimit {
-    pub fn new(bytes_per_second: Option<u64>) -> Self {
+    pub(crate) fn new(bytes_per_second: Option<u64>) -> Self {
         Self { bytes_per_second: bytes_per_second.filter(|rate| *rate > 0), ..Self::default() }
     }
 
     /// Returns how long the caller must wait for a transfer of this size.
-    pub fn reserve(&self, bytes: usize, now: Instant) -> Duration {
+    pub(crate) fn reserve(&self, bytes: usize, now: Instant) -> Duration {
         let Some(rate) = self.bytes_per_second else { return Duration::ZERO };
         let mut busy_until = lock(&self.busy_until);
         let start = busy_until.map_or(now, |end| end.max(now));
@@ -26,11 +26,11 @@ impl RateLimit {
         start - now
     }
 
-    pub fn wait(&self, bytes: usize) {
+    pub(crate) fn wait(&self, bytes: usize) {
         std::thread::sleep(self.reserve(bytes, Instant::now()));
     }
 
-    pub async fn wait_async(&self, bytes: usize) {
+    pub(crate) async fn wait_async(&self, bytes: usize) {
         let delay = self.reserve(bytes, Instant::now());
         // The timer would round up to a millisecond.
         if !delay.is_zero() {

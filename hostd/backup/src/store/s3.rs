@@ -41,7 +41,7 @@ pub(crate) struct Limits {
 
 impl Limits {
     /// Allows the retry of a slow upload, and reports a stalled server before hostd's timeout of 15 minutes.
-    pub const DEFAULT: Self = Self {
+    pub(crate) const DEFAULT: Self = Self {
         inactivity_timeout: Duration::from_secs(60),
         // More than fit into the timeout, so that an outage of several minutes fails nothing.
         retries: 1000,
@@ -51,10 +51,10 @@ impl Limits {
     };
 
     /// For operations that no user or guest depends on.
-    pub const BACKGROUND: Self = Self { is_rate_limited: true, ..Self::DEFAULT };
+    pub(crate) const BACKGROUND: Self = Self { is_rate_limited: true, ..Self::DEFAULT };
 
     /// For operations that a client waits for. The server's error must arrive before hostd's timeout of 25 seconds.
-    pub const INTERACTIVE: Self = Self {
+    pub(crate) const INTERACTIVE: Self = Self {
         inactivity_timeout: Duration::from_secs(20),
         retries: 8,
         retry_timeout: Duration::from_secs(8),
@@ -74,7 +74,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    pub fn new(location: &S3Location, limits: Limits, proxy: Option<&str>, rate: RateLimit) -> Result<Self> {
+    pub(crate) fn new(location: &S3Location, limits: Limits, proxy: Option<&str>, rate: RateLimit) -> Result<Self> {
         // The URL is not quoted, because a malformed one may contain a password.
         let malformed = || Error::invalid("the S3 URL must have the form http[s]://HOST[:PORT]/BUCKET[/PREFIX]");
         let url = Url::parse(&location.url).map_err(|_| malformed())?;
@@ -114,7 +114,7 @@ pub(crate) struct S3Store {
 }
 
 impl S3Store {
-    pub fn connect(location: &S3Location, limits: Limits, proxy: Option<&str>, rate: RateLimit) -> Result<Self> {
+    pub(crate) fn connect(location: &S3Location, limits: Limits, proxy: Option<&str>, rate: RateLimit) -> Result<Self> {
         let Endpoint { url, bucket, prefix, region, transport, runtime } =
             Endpoint::new(location, limits, proxy, rate)?;
         let backoff =

@@ -47,14 +47,14 @@ pub(crate) struct LockPolicy {
 }
 
 impl VersionedBucket {
-    pub fn connect(location: &S3Location, proxy: Option<&str>) -> Result<Self> {
+    pub(crate) fn connect(location: &S3Location, proxy: Option<&str>) -> Result<Self> {
         let (key_id, secret_key) = (location.access_key_id.clone(), location.secret_access_key.0.clone());
         let endpoint = Endpoint::new(location, LIMITS, proxy, RateLimit::default())?;
         Ok(Self { endpoint, credential: AwsCredential { key_id, secret_key, token: None } })
     }
 
     /// The versions of each file, newest first. Omits the objects whose name no file of a repository has.
-    pub fn list(&self, on_page: &dyn Fn()) -> Result<BTreeMap<String, Vec<Version>>> {
+    pub(crate) fn list(&self, on_page: &dyn Fn()) -> Result<BTreeMap<String, Vec<Version>>> {
         let (prefix, mut files) = (self.key(""), BTreeMap::<String, Vec<Version>>::new());
         let (mut key_marker, mut version_marker) = (String::new(), String::new());
         loop {
@@ -89,7 +89,7 @@ impl VersionedBucket {
     }
 
     /// `None` if the bucket has no Object Lock.
-    pub fn lock_policy(&self) -> Result<Option<LockPolicy>> {
+    pub(crate) fn lock_policy(&self) -> Result<Option<LockPolicy>> {
         let body = match self.get_text("read the Object Lock settings of", None, &[("object-lock", "")]) {
             Ok(Some(body)) => body,
             Err(error) if !error.is_unsupported => return Err(error),
@@ -113,7 +113,7 @@ impl VersionedBucket {
     }
 
     /// A lock keeps its mode, and its end if that is later. Servers reject both changes, with different codes.
-    pub fn lock(&self, name: &str, version: &Version, policy: &LockPolicy, until: Timestamp) -> Result<()> {
+    pub(crate) fn lock(&self, name: &str, version: &Version, policy: &LockPolicy, until: Timestamp) -> Result<()> {
         let query = [("retention", ""), ("versionId", version.id.as_str())];
         let put = |mode: &str| {
             let date = until.strftime("%Y-%m-%dT%H:%M:%SZ");
@@ -135,12 +135,12 @@ impl VersionedBucket {
         }
     }
 
-    pub fn remove_delete_marker(&self, name: &str, marker: &Version) -> Result<()> {
+    pub(crate) fn remove_delete_marker(&self, name: &str, marker: &Version) -> Result<()> {
         self.send(Method::DELETE, "undelete", Some(name), &[("versionId", &marker.id)], Bytes::new()).map(drop)
     }
 
     /// Stores the content of a version as the newest one. Not every server can copy an object onto itself.
-    pub fn rewrite(&self, name: &str, version: &Version) -> Result<()> {
+    pub(crate) fn rewrite(&self, name: &str, version: &Version) -> Result<()> {
         let content = self.send(Method::GET, "read", Some(name), &[("versionId", &version.id)], Bytes::new())?;
         self.send(Method::PUT, "write", Some(name), &[], content.ok_or_else(|| Error::missing_file(name))?).map(drop)
     }

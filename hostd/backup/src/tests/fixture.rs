@@ -21,14 +21,14 @@ use crate::repository::Repository;
 use crate::store::{self, NamedStore, Store, checksum, file_name};
 use crate::{DiskSource, DiskTarget, Environment, OverlayTarget, execute, index};
 
-pub const MIB: u64 = 1 << 20;
-pub const KEY: &str = "correct-recovery-key-4711";
-pub const VM_NAME: &str = "payroll-database";
+pub(crate) const MIB: u64 = 1 << 20;
+pub(crate) const KEY: &str = "correct-recovery-key-4711";
+pub(crate) const VM_NAME: &str = "payroll-database";
 const BLOCK: u64 = 4096;
 
 /// A disk as a byte array, which tracks allocated and changed blocks as a qcow2 layer does.
 #[derive(Clone)]
-pub struct Disk {
+pub(crate) struct Disk {
     pub id: &'static str,
     pub bytes: Arc<Vec<u8>>,
     allocated: Vec<bool>,
@@ -38,7 +38,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub fn new(id: &'static str, size: u64) -> Self {
+    pub(crate) fn new(id: &'static str, size: u64) -> Self {
         let (bytes, allocated, changed) = Default::default();
         let mut disk = Self { id, bytes, allocated, changed, knows_changes: true, unreadable_offset: None };
         disk.resize(size);
@@ -46,17 +46,17 @@ impl Disk {
     }
 
     /// A disk that is full of random data.
-    pub fn random(size: u64, seed: u64) -> Self {
+    pub(crate) fn random(size: u64, seed: u64) -> Self {
         let mut disk = Self::new("root", size);
         disk.write_random(0..size, seed);
         disk
     }
 
-    pub fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.bytes.len() as u64
     }
 
-    pub fn resize(&mut self, size: u64) {
+    pub(crate) fn resize(&mut self, size: u64) {
         let mut bytes = vec![0; size as usize];
         let common = bytes.len().min(self.bytes.len());
         bytes[..common].copy_from_slice(&self.bytes[..common]);
@@ -65,31 +65,31 @@ impl Disk {
         self.changed.resize(size.div_ceil(BLOCK) as usize, false);
     }
 
-    pub fn write(&mut self, offset: u64, data: &[u8]) {
+    pub(crate) fn write(&mut self, offset: u64, data: &[u8]) {
         Arc::make_mut(&mut self.bytes)[offset as usize..][..data.len()].copy_from_slice(data);
         let blocks = (offset / BLOCK) as usize..(offset + data.len() as u64).div_ceil(BLOCK) as usize;
         self.allocated[blocks.clone()].fill(true);
         self.changed[blocks].fill(true);
     }
 
-    pub fn write_random(&mut self, range: Range<u64>, seed: u64) {
+    pub(crate) fn write_random(&mut self, range: Range<u64>, seed: u64) {
         let mut data = vec![0; (range.end - range.start) as usize];
         StdRng::seed_from_u64(seed).fill_bytes(&mut data);
         self.write(range.start, &data);
     }
 
     /// The range must be aligned to 4096 bytes.
-    pub fn discard(&mut self, range: Range<u64>) {
+    pub(crate) fn discard(&mut self, range: Range<u64>) {
         self.write(range.start, &vec![0; (range.end - range.start) as usize]);
         self.allocated[(range.start / BLOCK) as usize..(range.end / BLOCK) as usize].fill(false);
     }
 
-    pub fn checkpoint(&mut self) {
+    pub(crate) fn checkpoint(&mut self) {
         self.changed.fill(false);
     }
 
     /// The size of the 4 MiB parts that have both data and a change.
-    pub fn changed_part_bytes(&self) -> u64 {
+    pub(crate) fn changed_part_bytes(&self) -> u64 {
         let parts = self.allocated.chunks(1024).zip(self.changed.chunks(1024)).zip(self.bytes.chunks(4 << 20));
         parts.filter(|((a, c), _)| a.contains(&true) && c.contains(&true)).map(|(_, part)| part.len() as u64).sum()
     }
@@ -154,7 +154,7 @@ impl DiskTarget for Arc<Target> {
 }
 
 #[derive(Default)]
-pub struct Host {
+pub(crate) struct Host {
     pub disks: Vec<Disk>,
     pub reads: Arc<Mutex<Vec<Range<u64>>>>,
     pub target: Arc<Target>,
@@ -163,16 +163,16 @@ pub struct Host {
 }
 
 impl Host {
-    pub fn with(disks: &[&Disk]) -> Self {
+    pub(crate) fn with(disks: &[&Disk]) -> Self {
         Self { disks: disks.iter().map(|disk| (*disk).clone()).collect(), ..Self::default() }
     }
 
-    pub fn on_commit(self, hook: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+    pub(crate) fn on_commit(self, hook: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self { on_commit: Some(Box::new(hook)), ..self }
     }
 
     /// All backups have the same time, so only the backup's own logic can keep mtimes apart.
-    pub fn order(&self, parent: Option<&Stored>) -> BackupOrder {
+    pub(crate) fn order(&self, parent: Option<&Stored>) -> BackupOrder {
         let label = Label {
             site: "site-1".into(),
             vm_id: "vm-1".into(),
@@ -229,27 +229,27 @@ impl Environment for Host {
 
 /// A repository that stays open, so that tests can intercept its store.
 #[derive(Clone)]
-pub struct Fixture {
+pub(crate) struct Fixture {
     pub directory: Arc<TempDir>,
     pub access: Access,
     pub repository: Repository,
 }
 
-pub fn access(location: Location) -> Access {
+pub(crate) fn access(location: Location) -> Access {
     Access { location, key: Secret(KEY.into()), cache: None }
 }
 
-pub fn request(access: &Access, operation: Operation) -> Result<Response, Failure> {
+pub(crate) fn request(access: &Access, operation: Operation) -> Result<Response, Failure> {
     execute(&Request { access: access.clone(), operation }, Arc::new(Host::default()))
 }
 
 impl Fixture {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let directory = TempDir::new().unwrap();
         Self::create(Location::Directory(directory.path().join("repository")), directory)
     }
 
-    pub fn create(location: Location, directory: TempDir) -> Self {
+    pub(crate) fn create(location: Location, directory: TempDir) -> Self {
         let access = Access { cache: Some(directory.path().join("cache")), ..access(location) };
         assert_eq!(request(&access, Operation::Create), Ok(Response::Empty));
         let store = store::connect(&access.location, store::s3::Limits::DEFAULT, &Host::default()).unwrap();
@@ -257,21 +257,21 @@ impl Fixture {
         Self { directory: Arc::new(directory), access, repository }
     }
 
-    pub fn root(&self) -> PathBuf {
+    pub(crate) fn root(&self) -> PathBuf {
         self.directory.path().join("repository")
     }
 
-    pub fn without_cache(&self) -> Self {
+    pub(crate) fn without_cache(&self) -> Self {
         Self { repository: self.repository.without_cache(), ..self.clone() }
     }
 
     /// The same repository, with a hook that runs before each access to the store and can fail it.
-    pub fn with_hook(&self, hook: impl Fn(Call, FileType) -> Result<()> + Send + Sync + 'static) -> Self {
+    pub(crate) fn with_hook(&self, hook: impl Fn(Call, FileType) -> Result<()> + Send + Sync + 'static) -> Self {
         self.with_hooks(Box::new(hook), Box::new(|_, _| Ok(())))
     }
 
     /// The same repository, in which a read fails with EIO if `fails` returns true for the file's name and the range.
-    pub fn with_eio(&self, fails: impl Fn(&str, Range<u64>) -> bool + Send + Sync + 'static) -> Self {
+    pub(crate) fn with_eio(&self, fails: impl Fn(&str, Range<u64>) -> bool + Send + Sync + 'static) -> Self {
         let read_hook = move |name: &str, range| match fails(name, range) {
             true => Err(store::directory::io_error("read", name, &io::Error::from_raw_os_error(5))),
             false => Ok(()),
@@ -285,29 +285,29 @@ impl Fixture {
         fixture
     }
 
-    pub fn run(&self, operation: Operation, host: Host) -> Result<Response, Failure> {
+    pub(crate) fn run(&self, operation: Operation, host: Host) -> Result<Response, Failure> {
         catch_panic(|| crate::run(&self.repository, &operation, Arc::new(host)))
             .map_err(|error| error.into_failure("test"))
     }
 
-    pub fn submit(&self, order: BackupOrder, host: Host) -> Result<Stored, Failure> {
+    pub(crate) fn submit(&self, order: BackupOrder, host: Host) -> Result<Stored, Failure> {
         match self.run(Operation::Backup(Box::new(order)), host)? {
             Response::Stored(stored) => Ok(stored),
             other => panic!("{other:?}"),
         }
     }
 
-    pub fn try_backup(&self, host: Host, parent: Option<&Stored>) -> Result<Stored, Failure> {
+    pub(crate) fn try_backup(&self, host: Host, parent: Option<&Stored>) -> Result<Stored, Failure> {
         self.submit(host.order(parent), host)
     }
 
-    pub fn backup(&self, disk: &mut Disk, parent: Option<&Stored>) -> Stored {
+    pub(crate) fn backup(&self, disk: &mut Disk, parent: Option<&Stored>) -> Stored {
         let stored = self.try_backup(Host::with(&[disk]), parent).unwrap();
         disk.checkpoint();
         stored
     }
 
-    pub fn restore(&self, backup: &str, disk: &str) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn restore(&self, backup: &str, disk: &str) -> Result<Vec<u8>, Failure> {
         let host = Host::default();
         let target = host.target.clone();
         self.run(Operation::Restore { backup: backup.into(), disk: disk.into(), target: "target".into() }, host)?;
@@ -316,18 +316,18 @@ impl Fixture {
     }
 
     #[track_caller]
-    pub fn assert_restores(&self, backup: &Stored, disk: &Disk) {
+    pub(crate) fn assert_restores(&self, backup: &Stored, disk: &Disk) {
         assert!(self.restore(&backup.info.id, disk.id).unwrap() == *disk.bytes, "disk {} differs", disk.id);
     }
 
-    pub fn list(&self) -> Vec<String> {
+    pub(crate) fn list(&self) -> Vec<String> {
         match self.run(Operation::List, Host::default()).unwrap() {
             Response::Backups(backups) => backups.into_iter().map(|backup| backup.id).collect(),
             other => panic!("{other:?}"),
         }
     }
 
-    pub fn ledger(&self) -> Vec<LedgerEntry> {
+    pub(crate) fn ledger(&self) -> Vec<LedgerEntry> {
         match self.run(Operation::Ledger, Host::default()).unwrap() {
             Response::Ledger(entries) => entries,
             other => panic!("{other:?}"),
@@ -335,7 +335,7 @@ impl Fixture {
     }
 
     /// A backup of the schedule `nightly` that is dated `day`.
-    pub fn backup_with(&self, disks: &[&Disk], day: u64, provenance: Provenance) -> String {
+    pub(crate) fn backup_with(&self, disks: &[&Disk], day: u64, provenance: Provenance) -> String {
         let host = Host::with(disks);
         let mut order = host.order(None);
         order.manifest.label.at_ms = day * 86_400_000;
@@ -343,29 +343,29 @@ impl Fixture {
         self.submit(order, host).unwrap().info.id
     }
 
-    pub fn delete(&self, id: &str) -> Result<Response, Failure> {
+    pub(crate) fn delete(&self, id: &str) -> Result<Response, Failure> {
         self.run(Operation::Delete { backups: vec![id.into()] }, Host::default())
     }
 
-    pub fn try_verify(&self, index: u32, count: u32) -> Result<Verification, Failure> {
+    pub(crate) fn try_verify(&self, index: u32, count: u32) -> Result<Verification, Failure> {
         match self.run(Operation::Verify { slice: Slice { index, count } }, Host::default())? {
             Response::Verified(verification) => Ok(verification),
             other => panic!("{other:?}"),
         }
     }
 
-    pub fn verify(&self) -> Verification {
+    pub(crate) fn verify(&self) -> Verification {
         self.try_verify(0, 1).unwrap()
     }
 
     #[track_caller]
-    pub fn assert_healthy(&self) {
+    pub(crate) fn assert_healthy(&self) {
         let Verification { problems, damaged_backups, .. } = self.verify();
         assert_eq!((problems, damaged_backups), (vec![], vec![]));
     }
 
     /// Prunes as if all packs and the marks of earlier prunes were a day old. Returns the freed bytes.
-    pub fn prune_a_day_later(&self) -> Result<u64, Failure> {
+    pub(crate) fn prune_a_day_later(&self) -> Result<u64, Failure> {
         let zero = jiff::SignedDuration::ZERO;
         match crate::prune::run(&self.repository, Periods { keep_delete: zero, keep_pack: zero, ..Periods::DEFAULT }) {
             Ok(Response::Pruned { freed_bytes, .. }) => Ok(freed_bytes),
@@ -374,11 +374,11 @@ impl Fixture {
         }
     }
 
-    pub fn files(&self, kind: FileType) -> Vec<PathBuf> {
+    pub(crate) fn files(&self, kind: FileType) -> Vec<PathBuf> {
         self.repository.list(kind).unwrap().iter().map(|id| self.root().join(file_name(kind, id))).collect()
     }
 
-    pub fn live_packs(&self) -> Vec<IndexPack> {
+    pub(crate) fn live_packs(&self) -> Vec<IndexPack> {
         let mut packs = Vec::new();
         let collect = |_, file: rustic_core::repofile::IndexFile| {
             packs.extend(file.packs);
@@ -389,7 +389,7 @@ impl Fixture {
     }
 
     /// The pack file that holds a blob, and the blob's offset in it.
-    pub fn locate(&self, kind: BlobType, id: Id) -> (PathBuf, u64) {
+    pub(crate) fn locate(&self, kind: BlobType, id: Id) -> (PathBuf, u64) {
         let locate = |pack: IndexPack| {
             let blob = pack.blobs.iter().find(|blob| (blob.tpe, *blob.id) == (kind, id))?;
             Some((self.root().join(file_name(FileType::Pack, &pack.id)), blob.location.offset.into()))
@@ -398,17 +398,17 @@ impl Fixture {
     }
 
     /// Locates the given MiB of a disk.
-    pub fn locate_chunk(&self, disk: &Disk, chunk: usize) -> (PathBuf, u64) {
+    pub(crate) fn locate_chunk(&self, disk: &Disk, chunk: usize) -> (PathBuf, u64) {
         self.locate(BlobType::Data, checksum(disk.bytes.chunks(MIB as usize).nth(chunk).unwrap()))
     }
 }
 
-pub fn keep_last(last: u32) -> Retention {
+pub(crate) fn keep_last(last: u32) -> Retention {
     Retention { last, daily: 0, weekly: 0, monthly: 0, yearly: 0, zone: "UTC".into() }
 }
 
 /// In the first history of `site-1`, under a retention that keeps the last backups.
-pub fn made_at(seq: u64, last: u32) -> Provenance {
+pub(crate) fn made_at(seq: u64, last: u32) -> Provenance {
     let retention = Some(keep_last(last));
     Provenance {
         history: "first".into(),
@@ -423,7 +423,7 @@ pub fn made_at(seq: u64, last: u32) -> Provenance {
 }
 
 /// The retention of the schedule `nightly`, on a site that was never restored.
-pub fn retention_order(last: u32) -> RetentionOrder {
+pub(crate) fn retention_order(last: u32) -> RetentionOrder {
     RetentionOrder {
         site: "site-1".into(),
         schedule: Some("nightly".into()),
@@ -434,27 +434,27 @@ pub fn retention_order(last: u32) -> RetentionOrder {
     }
 }
 
-pub fn flip_bit(path: &Path, offset: u64) {
+pub(crate) fn flip_bit(path: &Path, offset: u64) {
     let mut data = fs::read(path).unwrap();
     data[offset as usize] ^= 1;
     fs::write(path, data).unwrap();
 }
 
 /// All files and directories below a directory.
-pub fn walk(directory: &Path) -> Vec<PathBuf> {
+pub(crate) fn walk(directory: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     paths.flat_map(|path| if path.is_dir() { [walk(&path), vec![path]].concat() } else { vec![path] }).collect()
 }
 
 #[track_caller]
-pub fn assert_fails<T>(result: Result<T, Failure>, kind: FailureKind, text: &str) {
+pub(crate) fn assert_fails<T>(result: Result<T, Failure>, kind: FailureKind, text: &str) {
     let Err(failure) = result else { panic!("succeeded, but should fail with {text:?}") };
     assert!(failure.kind == kind && failure.message.contains(text), "{failure:?}");
     assert!(!failure.message.contains('\n') && !failure.message.contains(KEY), "{failure:?}");
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Call {
+pub(crate) enum Call {
     List,
     Read,
     Write,

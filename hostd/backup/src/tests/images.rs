@@ -13,7 +13,7 @@ fn open(fixture: &Fixture, backup: &Stored, timeout: Duration) -> Images {
     Images::open(&fixture.repository, &backup.info.id, "test", timeout).unwrap()
 }
 
-pub fn start_read(images: &Images, chunk: u64) -> Receiver<Result<Vec<u8>, Failure>> {
+pub(crate) fn start_read(images: &Images, chunk: u64) -> Receiver<Result<Vec<u8>, Failure>> {
     let (sender, receiver) = channel();
     images.read(&images.disks()[0], chunk * MIB, MIB as u32, move |result| sender.send(result).unwrap());
     receiver

@@ -9,7 +9,7 @@ use super::fixture::{Disk, Fixture, KEY};
 impl Fixture {
     /// Runs a bash script in which `restic` needs no options. Returns its output.
     #[track_caller]
-    pub fn shell(&self, script: &str) -> String {
+    pub(crate) fn shell(&self, script: &str) -> String {
         let mut command = Command::new("bash");
         command.args(["-ec", script]).current_dir(self.directory.path());
         command.env_clear().env("PATH", "/usr/bin:/bin").env("RESTIC_PASSWORD", KEY);
@@ -34,7 +34,7 @@ impl Fixture {
 
     /// Runs exactly the commands of the backup's README, and compares the images with the model.
     #[track_caller]
-    pub fn assert_restic_restores(&self, backup: &Stored, disks: &[&Disk]) {
+    pub(crate) fn assert_restic_restores(&self, backup: &Stored, disks: &[&Disk]) {
         let readme = self.shell(&format!("restic --no-lock dump {} /README", backup.info.id));
         let commands: Vec<&str> = readme.lines().filter(|line| line.starts_with("    ")).collect();
         self.shell(&format!("SNAPSHOT={}\n{}", backup.info.id, commands.join("\n")));
@@ -45,7 +45,7 @@ impl Fixture {
     }
 
     #[track_caller]
-    pub fn assert_restic_check_passes(&self) {
+    pub(crate) fn assert_restic_check_passes(&self) {
         assert!(self.shell("restic --no-lock check --read-data").contains("no errors were found"));
     }
 }

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use super::fixture::*;
 
 /// Makes backups of a disk between random writes, discards and a resize, and returns each with its model.
-pub fn random_series(fixture: &Fixture, seed: u64, count: usize) -> Vec<(Stored, Disk)> {
+pub(crate) fn random_series(fixture: &Fixture, seed: u64, count: usize) -> Vec<(Stored, Disk)> {
     let mut random = StdRng::seed_from_u64(seed);
     // Parts 8 and 9 show that `dd` does not parse their leading zeros as octal.
     let mut disk = Disk::new("root", 38 * MIB + 512);

@@ -18,7 +18,7 @@ use crate::progress::ProgressReporter;
 use crate::store::Store;
 use crate::store::s3::{Limits, S3Store};
 
-pub fn location(url: String) -> S3Location {
+pub(crate) fn location(url: String) -> S3Location {
     let secret_access_key = Secret(KEY.into());
     S3Location { url, region: "us-east-1".into(), access_key_id: "tester".into(), secret_access_key, ca: None }
 }

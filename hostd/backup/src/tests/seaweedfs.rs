@@ -11,7 +11,7 @@ use tempfile::TempDir;
 /// Where `make test` installs it (.ci/tools.sh). The tests of two crates at different depths include this file.
 const WEED: &str = "target/tools/bin/weed";
 
-pub struct SeaweedFs {
+pub(crate) struct SeaweedFs {
     process: Child,
     port: u16,
     secret: String,
@@ -20,7 +20,7 @@ pub struct SeaweedFs {
 
 impl SeaweedFs {
     /// Starts a server that has the bucket `vault`, and the access keys `tester` and `host`.
-    pub fn start(secret: &str) -> Self {
+    pub(crate) fn start(secret: &str) -> Self {
         let mut candidates = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|it| it.join(WEED));
         let weed = candidates.find(|it| it.exists()).unwrap_or_else(|| panic!("{WEED} is missing: run `make test`"));
         let directory = TempDir::new().unwrap();
@@ -54,7 +54,7 @@ impl SeaweedFs {
     }
 
     /// Returns the response if the request succeeds. curl signs a query as it is, so it must be sorted.
-    pub fn request(&self, user: &str, method: &str, path: &str, body: &str) -> Option<String> {
+    pub(crate) fn request(&self, user: &str, method: &str, path: &str, body: &str) -> Option<String> {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--fail", "--noproxy", "*", "--max-time", "60", "-X", method]);
         curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &format!("{user}:{}", self.secret)]);
@@ -70,7 +70,7 @@ impl SeaweedFs {
     }
 
     /// Creates the bucket `locked` with Object Lock. The access key `host` cannot delete in it.
-    pub fn create_locked_bucket(&self) {
+    pub(crate) fn create_locked_bucket(&self) {
         self.request("tester", "PUT", "locked", "").unwrap();
         self.set_default_retention("COMPLIANCE", 1);
         let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": [{
@@ -83,7 +83,7 @@ impl SeaweedFs {
         self.request("tester", "PUT", "locked?policy=", &policy.to_string()).unwrap();
     }
 
-    pub fn set_default_retention(&self, mode: &str, days: u32) {
+    pub(crate) fn set_default_retention(&self, mode: &str, days: u32) {
         let settings = format!(
             "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
              <Mode>{mode}</Mode><Days>{days}</Days></DefaultRetention></Rule></ObjectLockConfiguration>"
@@ -92,7 +92,7 @@ impl SeaweedFs {
     }
 
     /// The key and the id of each version in the bucket `locked`, without the delete markers.
-    pub fn versions(&self) -> Vec<(String, String)> {
+    pub(crate) fn versions(&self) -> Vec<(String, String)> {
         let listing = self.request("tester", "GET", "locked?versions=", "").unwrap();
         let field = |version: &str, name: &str| {
             version.split_once(&format!("<{name}>")).unwrap().1.split_once('<').unwrap().0.to_owned()
@@ -100,7 +100,7 @@ impl SeaweedFs {
         listing.split("<Version>").skip(1).map(|it| (field(it, "Key"), field(it, "VersionId"))).collect()
     }
 
-    pub fn url(&self, path: &str) -> String {
+    pub(crate) fn url(&self, path: &str) -> String {
         format!("http://127.0.0.1:{}/{path}", self.port)
     }
 }

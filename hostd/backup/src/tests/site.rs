@@ -35,7 +35,7 @@ fn directory(names: &[&str], content: &[u8]) -> TempDir {
     directory
 }
 
-pub fn assert_round_trip(fixture: &Fixture) {
+pub(crate) fn assert_round_trip(fixture: &Fixture) {
     assert_eq!(list(fixture), response(&[]));
     let names = ["old", "log_1-2.bin", "empty"];
     assert_eq!(write(fixture, &directory(&names, b""), &names, &[]), response(&["empty", "log_1-2.bin", "old"]));

@@ -25,7 +25,7 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
-    pub fn open(path: &Path, disk_bytes: u64) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, disk_bytes: u64) -> io::Result<Self> {
         let file = File::options().read(true).write(true).open(path)?;
         // The page cache does not see writes by other hosts. A file system without direct I/O is local to one host.
         let alignment = fcntl_setfl(&file, OFlags::DIRECT).is_ok().then_some(ALIGNMENT_BYTES);

@@ -73,7 +73,7 @@ fn upgrade_headers(line: ConsoleKind) -> [(&'static str, &'static str); 2] {
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub struct ResumeQuery {
+pub(crate) struct ResumeQuery {
     /// Resume a VNC session that was established before the guest migrated. Used between hosts.
     #[serde(default)]
     goes_on: bool,

@@ -20,7 +20,7 @@ const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// Where a request originates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RequestOrigin {
+pub(crate) enum RequestOrigin {
     /// Not a browser, or a browser that sends a token explicitly.
     Program,
     OwnPage,
@@ -96,7 +96,7 @@ fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
 }
 
 /// The value of the session cookie.
-pub fn session_cookie(headers: &HeaderMap) -> Option<&str> {
+pub(crate) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
     cookie(headers, SESSION_COOKIE)
 }
 

@@ -35,7 +35,7 @@ routes! {
 
 #[derive(Debug, Clone, Copy, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct ScrapeQuery {
+pub(crate) struct ScrapeQuery {
     /// Has no effect. Scrape configurations for release 0.4 send it.
     #[serde(default)]
     #[expect(dead_code, reason = "a query with an undeclared parameter is rejected")]

@@ -46,7 +46,7 @@ fn policy(name: &str) -> String {
 }
 
 /// The response with a portal file. `None` if the request is not for the portal.
-pub fn answer(process: &dyn Process, request: &Request) -> Option<Response> {
+pub(crate) fn answer(process: &dyn Process, request: &Request) -> Option<Response> {
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return None;
     }
@@ -98,7 +98,7 @@ fn choose(file: &dyn Fn(&str) -> Option<Data>, path: &str, headers: &HeaderMap) 
     Some((headers, Body::from(compressed.unwrap_or(data))).into_response())
 }
 
-pub fn accepts(headers: &HeaderMap, name: HeaderName, what: &str) -> bool {
+pub(crate) fn accepts(headers: &HeaderMap, name: HeaderName, what: &str) -> bool {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split([',', ';'])).any(|it| it.trim() == what)
 }

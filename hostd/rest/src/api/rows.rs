@@ -22,7 +22,7 @@ routes! {
 #[derive(Debug, Clone, Copy, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
-pub struct RowsQuery {
+pub(crate) struct RowsQuery {
     /// Return only the rows as of a seq, or of a time like `2026-12-01T08:30:00Z`. Past alarms and leaders are not
     /// available.
     #[param(value_type = Option<String>)]

@@ -30,7 +30,7 @@ const REASON_MAX_BYTES: usize = 123;
 /// An error's close code is this plus its HTTP status. Codes from 4000 are for private use (7.4.2).
 const ERROR_CODE_BASE: u16 = 4000;
 
-pub async fn accepted(request: Request) -> Result<WebSocketUpgrade, Failure> {
+pub(crate) async fn accepted(request: Request) -> Result<WebSocketUpgrade, Failure> {
     let (mut parts, _) = request.into_parts();
     let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, &()).await;
     let upgrade = upgrade.map_err(|rejection| Failure::new(Code::BadRequest, rejection.body_text()))?;
@@ -39,7 +39,7 @@ pub async fn accepted(request: Request) -> Result<WebSocketUpgrade, Failure> {
 }
 
 /// Relays between the browser and `served`, which gets the other end of a pipe, until either ends.
-pub async fn carry<S, E, F>(socket: S, served: impl FnOnce(DuplexStream) -> F)
+pub(crate) async fn carry<S, E, F>(socket: S, served: impl FnOnce(DuplexStream) -> F)
 where
     S: Stream<Item = Result<Message, E>> + Sink<Message>,
     F: Future<Output = Ending>,
@@ -77,7 +77,7 @@ where
     let _ = timeout(CLOSE_TIMEOUT, leave).await;
 }
 
-pub async fn refuse<S, E>(socket: S, problem: Problem)
+pub(crate) async fn refuse<S, E>(socket: S, problem: Problem)
 where
     S: Stream<Item = Result<Message, E>> + Sink<Message>,
 {

@@ -19,7 +19,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 static CHECKS: WorkLimit = WorkLimit::new("image checks", 16, CHECK_TIMEOUT);
 
 /// Rejects disk definitions that can never work.
-pub async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a DiskBody>) -> Result<(), Problem> {
+pub(crate) async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a DiskBody>) -> Result<(), Problem> {
     // The check reveals the contents of host files, so it runs only for site admins.
     if writer.require_site_admin().is_err() {
         return Ok(());

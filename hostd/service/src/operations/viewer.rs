@@ -24,7 +24,7 @@ const SET_DESKTOP_SIZE: u8 = 251;
 const QEMU: u8 = 255;
 
 #[derive(Debug, Default)]
-pub struct Viewer {
+pub(crate) struct Viewer {
     handshake: Vec<u8>,
     is_handshake_done: bool,
     pixel_format: Vec<u8>,
@@ -42,7 +42,7 @@ pub struct Viewer {
 
 impl Viewer {
     /// Parses bytes from the viewer, which may be split at any point.
-    pub fn client_sent(&mut self, mut bytes: &[u8]) {
+    pub(crate) fn client_sent(&mut self, mut bytes: &[u8]) {
         while let Some((byte, rest)) = bytes.split_first().filter(|_| !self.is_unrecognized) {
             if self.text > 0 {
                 let skipped = bytes.len().min(self.text as usize);
@@ -66,7 +66,7 @@ impl Viewer {
     }
 
     /// Records that the guest's host has sent data.
-    pub fn server_sent(&mut self) {
+    pub(crate) fn server_sent(&mut self) {
         self.has_update |= self.has_requested_update;
     }
 
@@ -83,7 +83,7 @@ impl Viewer {
 
     /// The bytes to replay to the next host. `None` if the viewer has had no update yet or was not understood, and must
     /// reconnect. This prevents endless reconnects for a viewer that every host rejects as unsupported.
-    pub fn introduced(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn introduced(&mut self) -> Option<Vec<u8>> {
         let rest = match self.text {
             0 => self.message.clone(),
             // An extended clipboard message without flags, so that the guest does not get the remainder as text.

@@ -13,7 +13,7 @@ use crate::stream::source::Source;
 const READ_SPAN: u64 = 64;
 
 /// Returns the times of the batches that are still retained.
-pub async fn look_up(events: Arc<EventStore>, seqs: BTreeSet<Seq>) -> BTreeMap<Seq, u64> {
+pub(crate) async fn look_up(events: Arc<EventStore>, seqs: BTreeSet<Seq>) -> BTreeMap<Seq, u64> {
     times_in(&LogSource(EventStore::clone(&events)), &seqs).await
 }
 

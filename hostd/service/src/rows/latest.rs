@@ -53,11 +53,11 @@ impl LatestRows {
     }
 }
 
-pub fn rows_frame(rows: &Rows) -> Bytes {
+pub(crate) fn rows_frame(rows: &Rows) -> Bytes {
     frame_of(SSE_ROWS, rows)
 }
 
 /// A frame without an id, because a new connection always starts with all rows.
-pub fn frame_of(name: &str, data: &impl Serialize) -> Bytes {
+pub(crate) fn frame_of(name: &str, data: &impl Serialize) -> Bytes {
     frame::frame(name, None, data)
 }

@@ -6,11 +6,11 @@ use hostd_api::event::{EventView, SSE_CLOSED, SSE_EVENT, SSE_STATE, StateItem, S
 use hostd_api::{Cursor, Problem};
 use serde::Serialize;
 
-pub fn event(view: &EventView) -> Bytes {
+pub(crate) fn event(view: &EventView) -> Bytes {
     frame(SSE_EVENT, Some(view.cursor), view)
 }
 
-pub fn described_event(view: &EventView, names: &NameHistory) -> Bytes {
+pub(crate) fn described_event(view: &EventView, names: &NameHistory) -> Bytes {
     #[derive(Serialize)]
     struct DescribedEvent<'a> {
         #[serde(flatten)]
@@ -20,22 +20,22 @@ pub fn described_event(view: &EventView, names: &NameHistory) -> Bytes {
     frame(SSE_EVENT, Some(view.cursor), &DescribedEvent { view, description: EventDescription::of(view, names) })
 }
 
-pub fn state(item: &StateItem) -> Bytes {
+pub(crate) fn state(item: &StateItem) -> Bytes {
     frame(SSE_STATE, None, item)
 }
 
 /// `synced`, `bookmark`, `end`.
-pub fn mark(name: &str, cursor: Cursor) -> Bytes {
+pub(crate) fn mark(name: &str, cursor: Cursor) -> Bytes {
     frame(name, Some(cursor), &StreamPosition { cursor, seq: cursor.seq })
 }
 
 /// The server's final frame. `cursor` resumes without a gap; it is `None` while a `from=state` snapshot is incomplete.
-pub fn closed(problem: Problem, cursor: Option<Cursor>) -> Bytes {
+pub(crate) fn closed(problem: Problem, cursor: Option<Cursor>) -> Bytes {
     frame(SSE_CLOSED, cursor, &problem)
 }
 
 /// JSON has no raw line break, so one `data:` line is enough.
-pub fn frame(name: &str, id: Option<Cursor>, data: &impl Serialize) -> Bytes {
+pub(crate) fn frame(name: &str, id: Option<Cursor>, data: &impl Serialize) -> Bytes {
     let data = serde_json::to_string(data).unwrap_or_else(|_| "null".to_owned());
     let id = id.map(|cursor| format!("id: {cursor}\n")).unwrap_or_default();
     Bytes::from(format!("{id}event: {name}\ndata: {data}\n\n"))

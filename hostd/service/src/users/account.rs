@@ -23,7 +23,7 @@ pub(super) struct DirectoryUser {
 
 impl DirectoryUser {
     /// Groups whose names the site cannot store have no roles either, and are left out.
-    pub fn resolve(self, state: &State, directory: &str) -> Result<(Account, AuthProof), String> {
+    pub(crate) fn resolve(self, state: &State, directory: &str) -> Result<(Account, AuthProof), String> {
         let DirectoryUser { name, subject, full_name, groups, .. } = self;
         let subject = subject_hash(&subject);
         let named = match is_trimmed(&name) {

@@ -256,12 +256,12 @@ mod tests {
     use super::*;
     use crate::test_site::{self, Site};
 
-    pub fn notification_of<'a>(event: &'a EventView, state: &State) -> Notification<'a> {
+    pub(crate) fn notification_of<'a>(event: &'a EventView, state: &State) -> Notification<'a> {
         Notification::of(event, state, &NameHistory::starting_at(state, event.seq), 1_700_000_000)
     }
 
     /// The exit event of a guest that faults on host `h1` of site `lab`.
-    pub fn exit_of_a_guest(name: &str) -> (State, EventView) {
+    pub(crate) fn exit_of_a_guest(name: &str) -> (State, EventView) {
         let site = Site::with_hosts(1);
         let (vm, host) = (site.define(name, test_site::spec(ReleaseClass::Lease)), site.hosts[0]);
         let (reason, detail) = (ExitReason::GuestFault, "triple fault\r\nBcc: x@example.com".to_owned());

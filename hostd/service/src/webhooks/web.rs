@@ -50,7 +50,7 @@ fn escape_for_chat(text: &str) -> String {
 }
 
 /// A client that trusts this host's CAs and does not follow redirects.
-pub fn client() -> Result<reqwest::Client, String> {
+pub(crate) fn client() -> Result<reqwest::Client, String> {
     trust::https(trust::tls("")?)
 }
 

@@ -31,7 +31,7 @@ pub(super) struct Guests(pub BTreeSet<String>);
 
 impl Guests {
     /// Starts one more guest on each listed host, and waits until all run.
-    pub async fn add(&mut self, hosts: &Hosts, placements: &[&str], timeout: Duration) -> anyhow::Result<()> {
+    pub(crate) async fn add(&mut self, hosts: &Hosts, placements: &[&str], timeout: Duration) -> anyhow::Result<()> {
         let (client, first_number) = (hosts.client()?, self.0.len());
         let spec = json!({
             "kernel": format!("{SITE_DIR}/images/halt"),
@@ -57,7 +57,7 @@ impl Guests {
     }
 
     /// Waits until each VM has a VMM, and the site reports the guest as `Up` on that VMM's host.
-    pub async fn wait_until_running(
+    pub(crate) async fn wait_until_running(
         &self,
         hosts: &Hosts,
         monitor: &VmmMonitor,

@@ -68,11 +68,11 @@ struct Boot {
 
 impl Host {
     /// A process in the host's network namespace, whose children are in its PID namespace. `None` without power.
-    pub fn outer_pid(&self) -> Option<u32> {
+    pub(crate) fn outer_pid(&self) -> Option<u32> {
         self.boot.as_ref().map(|boot| boot.unshare.id())
     }
 
-    pub fn data_dir(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         self.home.join("data")
     }
 
@@ -97,7 +97,7 @@ pub(super) struct Hosts {
 
 impl Hosts {
     /// Creates a site without a network, in an emptied directory.
-    pub fn form_site(count: usize, binaries: &Path) -> anyhow::Result<Hosts> {
+    pub(crate) fn form_site(count: usize, binaries: &Path) -> anyhow::Result<Hosts> {
         let site = Path::new(SITE_DIR).join(count.to_string());
         if site.exists() {
             fs::remove_dir_all(&site)?;
@@ -134,22 +134,22 @@ impl Hosts {
     }
 
     /// Runs a `quorate` command on the first host.
-    pub fn quorate(&self, arguments: &str) -> anyhow::Result<()> {
+    pub(crate) fn quorate(&self, arguments: &str) -> anyhow::Result<()> {
         let mut command = Command::new(self.binaries.join("quorate"));
         command.env_clear().arg("--socket").arg(self.all[0].socket()).args(arguments.split_whitespace());
         run(command).with_context(|| format!("`quorate {arguments}` failed"))
     }
 
-    pub fn powered(&self) -> impl Iterator<Item = &Host> {
+    pub(crate) fn powered(&self) -> impl Iterator<Item = &Host> {
         self.all.iter().filter(|host| host.boot.is_some())
     }
 
-    pub fn client(&self) -> anyhow::Result<&Client> {
+    pub(crate) fn client(&self) -> anyhow::Result<&Client> {
         Ok(&self.powered().next().context("no host has power")?.client)
     }
 
     /// Boots hosts with a new boot id and an empty run directory, and waits until their APIs respond.
-    pub fn power_on(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
+    pub(crate) fn power_on(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
         indexes.iter().try_for_each(|index| self.all[*index].connect())?;
         for index in indexes {
             let host = &mut self.all[*index];
@@ -186,7 +186,7 @@ impl Hosts {
     }
 
     /// Kills all processes of the hosts. Their unsynced writes survive in the machine's page cache.
-    pub fn power_off(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
+    pub(crate) fn power_off(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
         let hosts = || indexes.iter().map(|index| &self.all[*index]).filter(|host| host.boot.is_some());
         let names: Vec<String> = hosts().map(|host| host.name.clone()).collect();
         let batch = |line: fn(&String) -> String| ip_batch(&[], &names.iter().map(line).collect::<String>());

@@ -73,7 +73,7 @@ impl Scan {
 pub(super) struct VmmMonitor(Arc<Mutex<Scan>>);
 
 impl VmmMonitor {
-    pub fn start(vm_ids: &BTreeSet<String>) -> VmmMonitor {
+    pub(crate) fn start(vm_ids: &BTreeSet<String>) -> VmmMonitor {
         let scan = Arc::new(Mutex::new(Scan { vm_ids: vm_ids.clone(), ..Scan::default() }));
         let weak = Arc::downgrade(&scan);
         std::thread::spawn(move || {
@@ -86,7 +86,7 @@ impl VmmMonitor {
     }
 
     /// The host of each VM that has a VMM now, by VM id. Fails if any VM has had two since the start.
-    pub fn hosts_by_vm(&self) -> anyhow::Result<BTreeMap<String, String>> {
+    pub(crate) fn hosts_by_vm(&self) -> anyhow::Result<BTreeMap<String, String>> {
         let mut scan = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         scan.update();
         if let Some(duplicate) = &scan.duplicate {

@@ -35,7 +35,7 @@ pub(super) enum Metric {
 }
 
 impl Metric {
-    pub fn title(self) -> &'static str {
+    pub(crate) fn title(self) -> &'static str {
         match self {
             Metric::ServicesCpu => "CPU ms/s",
             Metric::DwhdCpu => "of it dwhd",
@@ -85,7 +85,7 @@ pub(super) struct SiteUsage {
 }
 
 impl Sample {
-    pub async fn take(hosts: &Hosts) -> anyhow::Result<Sample> {
+    pub(crate) async fn take(hosts: &Hosts) -> anyhow::Result<Sample> {
         let applied_seq = hosts.client()?.status().await?.member.map_or(0, |member| member.applied_seq.0);
         let mut by_namespace: BTreeMap<PathBuf, Vec<u32>> = BTreeMap::new();
         for pid in pids() {
@@ -102,7 +102,7 @@ impl Sample {
         Ok(Sample { taken, wall_time, hosts, applied_seq, machine_idle_ms })
     }
 
-    pub async fn usage_until_now(&self, hosts: &Hosts) -> anyhow::Result<SiteUsage> {
+    pub(crate) async fn usage_until_now(&self, hosts: &Hosts) -> anyhow::Result<SiteUsage> {
         let end = Sample::take(hosts).await?;
         let seconds = (end.taken - self.taken).as_secs_f64();
         let mut usage = Vec::new();

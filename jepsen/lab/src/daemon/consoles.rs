@@ -17,7 +17,7 @@ const MAX_LINE: u64 = 16 << 10;
 const CONNECT_ATTEMPTS: u32 = 100;
 
 /// Reads until the emulator exits. The socket appears shortly after the emulator starts.
-pub async fn collect(host: HostId, socket: PathBuf, witness: Arc<Witness>) {
+pub(crate) async fn collect(host: HostId, socket: PathBuf, witness: Arc<Witness>) {
     let Some(stream) = connect(&socket).await else {
         tracing::error!(%host, "cannot connect to the console port; guest console lines of this host are not recorded");
         return;

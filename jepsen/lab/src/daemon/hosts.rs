@@ -27,7 +27,7 @@ const TAIL_LINES: usize = 12;
 /// Start attempts. QEMU crashes in about one of several dozen starts (docs/development/lab.md).
 const MAX_START_ATTEMPTS: u32 = 3;
 
-pub struct Hosts {
+pub(crate) struct Hosts {
     dir: LabDir,
     pub blocks: Arc<BlockServer>,
     state: Mutex<LabState>,
@@ -42,7 +42,7 @@ struct Host {
 }
 
 impl Hosts {
-    pub fn new(dir: LabDir, state: LabState) -> Result<Self> {
+    pub(crate) fn new(dir: LabDir, state: LabState) -> Result<Self> {
         let blocks = BlockServer::start(&dir, &state.config)?;
         let mut hosts = BTreeMap::new();
         for id in state.config.host_ids() {
@@ -56,12 +56,12 @@ impl Hosts {
         Ok(Self { dir, blocks, state: Mutex::new(state), hosts })
     }
 
-    pub fn agent(&self, id: HostId) -> Result<&Agent> {
+    pub(crate) fn agent(&self, id: HostId) -> Result<&Agent> {
         self.host_state(id)?.expect_running(id)?;
         Ok(&self.host(id)?.agent)
     }
 
-    pub async fn up(self: &Arc<Self>, timeout: Duration, progress: &Progress) -> Result<Value> {
+    pub(crate) async fn up(self: &Arc<Self>, timeout: Duration, progress: &Progress) -> Result<Value> {
         let ids: Vec<HostId> = self.hosts.keys().copied().collect();
         let start = Instant::now();
         let mut waits = tokio::task::JoinSet::new();
@@ -76,7 +76,7 @@ impl Hosts {
         Ok(json!({"seconds": start.elapsed().as_secs_f64()}))
     }
 
-    pub async fn power(
+    pub(crate) async fn power(
         self: &Arc<Self>,
         id: HostId,
         action: PowerAction,
@@ -135,7 +135,7 @@ impl Hosts {
         Ok(response)
     }
 
-    pub async fn change_link(&self, id: HostId, change: LinkChange) -> Result<Value> {
+    pub(crate) async fn change_link(&self, id: HostId, change: LinkChange) -> Result<Value> {
         let (netns, states, host) = {
             let mut state = self.state();
             let host = state.hosts.iter_mut().find(|host| host.id == id).with_context(|| unknown(id))?;
@@ -156,7 +156,7 @@ impl Hosts {
         Ok(serde_json::to_value(host.link)?)
     }
 
-    pub async fn status(&self) -> Result<Value> {
+    pub(crate) async fn status(&self) -> Result<Value> {
         let state = self.state().clone();
         let mut rows = Vec::new();
         for host in &state.hosts {

@@ -31,7 +31,7 @@ const PROGRESS_BUFFER: usize = 64;
 /// Sends progress lines. They are dropped if the buffer is full, because only the final reply matters.
 type Progress = mpsc::Sender<Reply>;
 
-pub async fn serve(dir: LabDir) -> Result<()> {
+pub(crate) async fn serve(dir: LabDir) -> Result<()> {
     let mut state = LabState::load(&dir)?.context("no lab is configured here: run `lab up`")?;
     state.daemon = Some(ProcessId::of(std::process::id())?);
     state.save(&dir)?;

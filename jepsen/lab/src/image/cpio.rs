@@ -10,14 +10,14 @@ const CHARACTER: u32 = 0o020_000;
 
 /// An archive being written. Parent directories are added automatically.
 #[derive(Default)]
-pub struct Archive {
+pub(crate) struct Archive {
     bytes: Vec<u8>,
     entries: u32,
     directories: BTreeSet<String>,
 }
 
 impl Archive {
-    pub fn directory(&mut self, path: &str) {
+    pub(crate) fn directory(&mut self, path: &str) {
         let path = path.trim_matches('/');
         if path.is_empty() || self.directories.contains(path) {
             return;
@@ -28,25 +28,25 @@ impl Archive {
     }
 
     /// A regular file; `mode` holds the permission bits.
-    pub fn file(&mut self, path: &str, mode: u32, data: &[u8]) {
+    pub(crate) fn file(&mut self, path: &str, mode: u32, data: &[u8]) {
         let path = path.trim_matches('/');
         self.parents(path);
         self.entry(path, REGULAR | mode, (0, 0), data);
     }
 
-    pub fn symlink(&mut self, path: &str, target: &str) {
+    pub(crate) fn symlink(&mut self, path: &str, target: &str) {
         let path = path.trim_matches('/');
         self.parents(path);
         self.entry(path, SYMLINK | 0o777, (0, 0), target.as_bytes());
     }
 
-    pub fn character_device(&mut self, path: &str, major: u32, minor: u32) {
+    pub(crate) fn character_device(&mut self, path: &str, major: u32, minor: u32) {
         let path = path.trim_matches('/');
         self.parents(path);
         self.entry(path, CHARACTER | 0o600, (major, minor), &[]);
     }
 
-    pub fn finish(mut self) -> Vec<u8> {
+    pub(crate) fn finish(mut self) -> Vec<u8> {
         self.entry("TRAILER!!!", 0, (0, 0), &[]);
         // Segments may be concatenated; each starts on a 512-byte boundary.
         self.pad(512);

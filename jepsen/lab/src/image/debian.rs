@@ -40,7 +40,7 @@ const INITRD: &str = "initrd.img-";
 const LEFT_OUT: &[&str] = &["/usr/share/doc/*", "/usr/share/man/*", "/usr/share/locale/*"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DebianHost {
+pub(crate) struct DebianHost {
     pub kernel: PathBuf,
     pub initrd: PathBuf,
     /// The initial contents of the host's local disk.
@@ -48,7 +48,7 @@ pub struct DebianHost {
 }
 
 /// Builds the image once (two minutes) and caches it with the lab's downloads.
-pub fn build(dir: &LabDir, system: System, on_progress: &mut dyn FnMut(&str)) -> Result<DebianHost> {
+pub(crate) fn build(dir: &LabDir, system: System, on_progress: &mut dyn FnMut(&str)) -> Result<DebianHost> {
     let more = match system {
         System::DebianWithStorage | System::DebianWithCeph => STORAGE,
         System::DebianWithNetworkManagers => NETWORK_MANAGERS,

@@ -13,7 +13,7 @@ use crate::paths::LabDir;
 const CONVERT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/enterprise-linux/convert");
 
 /// The disk is cached next to the one that it was made from.
-pub fn build(dir: &LabDir, debian: &DebianHost, on_progress: &mut dyn FnMut(&str)) -> Result<DebianHost> {
+pub(crate) fn build(dir: &LabDir, debian: &DebianHost, on_progress: &mut dyn FnMut(&str)) -> Result<DebianHost> {
     let hash = blake3::hash(&tree::read(Path::new(CONVERT))?).to_hex();
     let disk = debian.disk.with_file_name(format!("enterprise-linux-{}", &hash[..16]));
     if !disk.exists() {

@@ -15,7 +15,7 @@ use crate::paths::LabDir;
 const MODULES: &[&str] =
     &["virtio_pci", "virtio_console", "virtio_blk", "virtio_net", "virtio_rng", "button", "evdev", "kvm_amd"];
 
-pub const GZIP: &[&str] = &["gzip", "-n", "-6"];
+pub(crate) const GZIP: &[&str] = &["gzip", "-n", "-6"];
 
 macro_rules! script {
     ($name:literal) => {
@@ -23,14 +23,14 @@ macro_rules! script {
     };
 }
 
-pub struct GuestImage {
+pub(crate) struct GuestImage {
     pub kernel: PathBuf,
     pub initrd: PathBuf,
     /// The initrd with `qemu-ga`, which the guest's init starts if present.
     pub agent_initrd: PathBuf,
 }
 
-pub fn build(dir: &LabDir, packages: &Packages, on_progress: &mut dyn FnMut(&str)) -> Result<GuestImage> {
+pub(crate) fn build(dir: &LabDir, packages: &Packages, on_progress: &mut dyn FnMut(&str)) -> Result<GuestImage> {
     let kernel = &packages.guest_kernel;
     let mut archive = Archive::default();
     for directory in ["proc", "sys", "dev", "run", "tmp"] {
@@ -58,7 +58,7 @@ pub fn build(dir: &LabDir, packages: &Packages, on_progress: &mut dyn FnMut(&str
 }
 
 /// `files` has the unpacked packages. The C library comes with the guest agent.
-pub fn scsi_tools(dir: &LabDir, packages: &Packages, files: &Path) -> Result<PathBuf> {
+pub(crate) fn scsi_tools(dir: &LabDir, packages: &Packages, files: &Path) -> Result<PathBuf> {
     let mut archive = Archive::default();
     let modules = packages.guest_kernel.modules.closure(&["virtio_scsi", "sd_mod"])?;
     tree::add_module_list(&mut archive, "scsi-order", &modules, &[]);

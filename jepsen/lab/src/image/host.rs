@@ -80,7 +80,7 @@ const FIRMWARE: &[&str] = &[
     "usr/share/OVMF/OVMF_VARS_4M.ms.fd",
 ];
 
-pub const LZ4: &[&str] = &["lz4", "-l", "-q", "-c"];
+pub(crate) const LZ4: &[&str] = &["lz4", "-l", "-q", "-c"];
 
 macro_rules! lab_file {
     ($name:literal) => {
@@ -88,7 +88,7 @@ macro_rules! lab_file {
     };
 }
 
-pub fn build(
+pub(crate) fn build(
     dir: &LabDir,
     packages: &Packages,
     guest: &GuestImage,
@@ -185,7 +185,7 @@ fn product(dir: &LabDir, binaries: &Path, on_progress: &mut dyn FnMut(&str)) -> 
 }
 
 /// QEMU with its libraries, which an emulated host unpacks in a second.
-pub fn qemu_segment(qemu: &Qemu) -> Result<Vec<u8>> {
+pub(crate) fn qemu_segment(qemu: &Qemu) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     let program = format!("usr/bin/{}", crate::machine::EMULATOR);
     let libraries = tree::add_program(&mut archive, &program, &qemu.program)?;
@@ -197,7 +197,7 @@ pub fn qemu_segment(qemu: &Qemu) -> Result<Vec<u8>> {
 }
 
 /// VFIO, and the host's drivers for the devices that guests can take from it.
-pub fn devices_segment(packages: &Packages) -> Result<Vec<u8>> {
+pub(crate) fn devices_segment(packages: &Packages) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     let modules = packages.host_kernel.modules.closure(crate::host_devices::MODULES)?;
     tree::add_module_list(&mut archive, "device-load-order", &modules, &[]);
@@ -220,7 +220,7 @@ fn stripped(dir: &LabDir, binary: &Path) -> Result<PathBuf> {
 }
 
 /// Deletes old images, keeping the current ones and the newest few of each kind.
-pub fn remove_old(dir: &LabDir, images: &Images) -> Result<()> {
+pub(crate) fn remove_old(dir: &LabDir, images: &Images) -> Result<()> {
     const KEEP: usize = 3;
     for kind in [
         "guest-initrd.gz-",
@@ -261,7 +261,7 @@ pub fn remove_old(dir: &LabDir, images: &Images) -> Result<()> {
     Ok(())
 }
 
-pub fn size_text(path: &Path) -> String {
+pub(crate) fn size_text(path: &Path) -> String {
     let bytes = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
     format!("{} MiB", bytes.div_ceil(1 << 20))
 }

@@ -13,7 +13,7 @@ const MENU: &str = "set timeout=0\nserial --unit=0\nterminal_output serial conso
     menuentry install {\n linux /linux quiet console=ttyS0 DEBIAN_FRONTEND=text\n initrd /initrd.gz\n}\n";
 
 /// Builds the image, or returns the cached one.
-pub fn build(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn build(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let release = std::fs::read_to_string("/etc/os-release").context("read /etc/os-release")?;
     let version = release
         .lines()

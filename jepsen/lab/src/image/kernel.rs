@@ -18,7 +18,7 @@ const PACKERS: &[(&[u8], &[&str])] = &[
 ];
 
 /// Returns the cached, decompressed kernel, or the bzImage itself if its compression is unknown.
-pub fn unpacked(dir: &LabDir, bz_image: &Path) -> Result<PathBuf> {
+pub(crate) fn unpacked(dir: &LabDir, bz_image: &Path) -> Result<PathBuf> {
     let name = bz_image.file_name().context("the kernel path has no file name")?.to_string_lossy();
     let path = dir.images().join(format!("{name}.elf"));
     if path.exists() {

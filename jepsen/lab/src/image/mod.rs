@@ -7,12 +7,12 @@ mod debian;
 mod enterprise_linux;
 mod guest;
 mod host;
-pub mod installer;
+pub(crate) mod installer;
 mod kernel;
 mod modules;
-pub mod network_tools;
+pub(crate) mod network_tools;
 mod packages;
-pub mod root_disk;
+pub(crate) mod root_disk;
 mod tree;
 
 use std::io::Write;
@@ -25,13 +25,13 @@ use serde::{Deserialize, Serialize};
 use crate::paths::LabDir;
 use crate::state::System;
 
-pub use debian::DebianHost;
-pub use packages::{ceph_files, run};
+pub(crate) use debian::DebianHost;
+pub(crate) use packages::{ceph_files, run};
 
 /// The current boot images. Stored in `images/current.json` and read at each power-on, so that the next power cycle
 /// picks up a rebuilt image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Images {
+pub(crate) struct Images {
     pub host_kernel: PathBuf,
     pub host_initrd: PathBuf,
     pub guest_kernel: PathBuf,
@@ -50,14 +50,14 @@ pub struct Images {
 
 impl Images {
     /// The installation on the disk of a host with this system. Small hosts have none.
-    pub fn installed(&self, system: System) -> Option<&DebianHost> {
+    pub(crate) fn installed(&self, system: System) -> Option<&DebianHost> {
         match system {
             System::EnterpriseLinux => self.enterprise_linux.as_ref(),
             _ => self.debian.as_ref().filter(|_| system.is_debian()),
         }
     }
 
-    pub fn current(dir: &LabDir) -> Result<Self> {
+    pub(crate) fn current(dir: &LabDir) -> Result<Self> {
         let path = dir.images().join("current.json");
         let text = std::fs::read(&path)
             .with_context(|| format!("no images in {}: run `lab image`", dir.images().display()))?;
@@ -66,7 +66,12 @@ impl Images {
 }
 
 /// Builds any missing images and returns the set to boot. `binaries` is the directory of the Quorate binaries.
-pub fn build(dir: &LabDir, binaries: &Path, system: System, on_progress: &mut dyn FnMut(&str)) -> Result<Images> {
+pub(crate) fn build(
+    dir: &LabDir,
+    binaries: &Path,
+    system: System,
+    on_progress: &mut dyn FnMut(&str),
+) -> Result<Images> {
     std::fs::create_dir_all(dir.images()).with_context(|| format!("create {}", dir.images().display()))?;
     let packages = packages::fetch(dir, on_progress)?;
     let guest = guest::build(dir, &packages, on_progress)?;
@@ -92,7 +97,7 @@ pub fn build(dir: &LabDir, binaries: &Path, system: System, on_progress: &mut dy
 }
 
 /// Caches the parts of [`build`] that contain no Quorate binary, so that they can be made during compilation.
-pub fn fetch(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<()> {
+pub(crate) fn fetch(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<()> {
     std::fs::create_dir_all(dir.images()).with_context(|| format!("create {}", dir.images().display()))?;
     let packages = packages::fetch(dir, on_progress)?;
     guest::build(dir, &packages, on_progress)?;
@@ -100,17 +105,17 @@ pub fn fetch(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<()> {
 }
 
 /// Builds a root disk of another kind than the default.
-pub fn root_disk(dir: &LabDir, kind: root_disk::Kind, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn root_disk(dir: &LabDir, kind: root_disk::Kind, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     root_disk::build(dir, &packages::fetch(dir, on_progress)?, kind, on_progress)
 }
 
 /// Builds an archive with `sg_persist`, `iscsi-test-cu` and the SCSI drivers, to append to [`Images::guest_agent_initrd`].
-pub fn guest_scsi_tools(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn guest_scsi_tools(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     guest::scsi_tools(dir, &packages::fetch(dir, on_progress)?, &packages::scsi_files(dir, on_progress)?)
 }
 
 /// Copies a disk image to the block server's path, unless a disk already exists there.
-pub fn install_disk(disk: &Path, at: &Path) -> Result<()> {
+pub(crate) fn install_disk(disk: &Path, at: &Path) -> Result<()> {
     if at.exists() {
         return Ok(());
     }

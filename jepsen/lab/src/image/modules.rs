@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 
 /// The fields of a module's `.modinfo` section.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct ModuleInfo {
+pub(crate) struct ModuleInfo {
     pub depends: Vec<String>,
     /// Names or aliases that should load first (`softdep=pre:`).
     pub wants: Vec<String>,
@@ -18,13 +18,13 @@ pub struct ModuleInfo {
 
 /// A module that goes into an image: its file name there and its bytes, uncompressed.
 #[derive(Debug)]
-pub struct Module {
+pub(crate) struct Module {
     pub name: String,
     pub bytes: Vec<u8>,
 }
 
 /// The modules below one kernel's `/lib/modules/VERSION`.
-pub struct ModuleTree {
+pub(crate) struct ModuleTree {
     files: BTreeMap<String, PathBuf>,
     builtin: BTreeSet<String>,
 }
@@ -41,7 +41,7 @@ fn module_name(path: &str) -> Option<String> {
 }
 
 impl ModuleTree {
-    pub fn open(root: &Path) -> Result<Self> {
+    pub(crate) fn open(root: &Path) -> Result<Self> {
         let builtin = std::fs::read_to_string(root.join("modules.builtin"))
             .with_context(|| format!("{} is not a kernel module tree", root.display()))?;
         let builtin = builtin.lines().filter_map(module_name).collect();
@@ -62,7 +62,7 @@ impl ModuleTree {
 
     /// The named modules and their dependencies, in load order. Built-in modules need no file. A module that the kernel
     /// lacks is an error, because the image would not work.
-    pub fn closure(&self, wanted: &[&str]) -> Result<Vec<Module>> {
+    pub(crate) fn closure(&self, wanted: &[&str]) -> Result<Vec<Module>> {
         for name in wanted.iter().map(|name| normal(name)) {
             if !self.files.contains_key(&name) && !self.builtin.contains(&name) {
                 bail!("this kernel has no module {name}");
@@ -124,7 +124,7 @@ fn without_signature(mut module: Vec<u8>) -> Vec<u8> {
 }
 
 /// Sorts the modules depth-first, each after its dependencies.
-pub fn load_order(infos: &BTreeMap<String, ModuleInfo>, wanted: &[&str]) -> Vec<String> {
+pub(crate) fn load_order(infos: &BTreeMap<String, ModuleInfo>, wanted: &[&str]) -> Vec<String> {
     let mut by_alias: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for (name, info) in infos {
         by_alias.entry(name.clone()).or_default().push(name);
@@ -159,7 +159,7 @@ pub fn load_order(infos: &BTreeMap<String, ModuleInfo>, wanted: &[&str]) -> Vec<
 }
 
 /// Reads `.modinfo` of a 64-bit little-endian ELF object. `None` when the bytes are not one.
-pub fn parse_modinfo(object: &[u8]) -> Option<ModuleInfo> {
+pub(crate) fn parse_modinfo(object: &[u8]) -> Option<ModuleInfo> {
     let u16_at = |at: usize| Some(u16::from_le_bytes(object.get(at..at + 2)?.try_into().ok()?));
     let u32_at = |at: usize| Some(u32::from_le_bytes(object.get(at..at.checked_add(4)?)?.try_into().ok()?));
     let u64_at = |at: usize| {

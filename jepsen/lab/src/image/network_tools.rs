@@ -18,7 +18,7 @@ const TOOLS_DIR: &str = "opt/tools";
 const REDIRECT_MODULES: &[&str] = &["sch_ingress", "cls_matchall", "act_mirred"];
 
 /// A cpio archive with `wg`, iperf3 and the modules in `/lib/modules/redirect-load-order`, to unpack on a small host.
-pub fn host_archive(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn host_archive(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let mut archive = Archive::default();
     add_programs(&mut archive, &packages::network_files(dir, on_progress)?, &["usr/bin/wg", "usr/bin/iperf3"])?;
     let modules = packages::fetch(dir, on_progress)?.host_kernel.modules.closure(REDIRECT_MODULES)?;
@@ -27,7 +27,7 @@ pub fn host_archive(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<P
 }
 
 /// The guest initrd with the agent, keepalived and `in.tftpd`. A boot server also has the network installer in `/srv`.
-pub fn server_initrd(dir: &LabDir, is_boot_server: bool, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn server_initrd(dir: &LabDir, is_boot_server: bool, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let (images, mut archive) = (Images::current(dir)?, Archive::default());
     let programs = ["usr/sbin/keepalived", "usr/sbin/in.tftpd"];
     add_programs(&mut archive, &packages::network_files(dir, on_progress)?, &programs)?;

@@ -36,10 +36,10 @@ const LEFT_OUT: &[&str] =
     &["debianutils", "dpkg", "gcc-", "init-system-helpers", "libdb", "libgdbm", "mawk", "tar", "usrmerge"];
 
 /// A file in each tree that lists the packages and versions that it was unpacked from.
-pub const LIST: &str = "etc/packages";
+pub(crate) const LIST: &str = "etc/packages";
 
 /// Kernels and files unpacked from packages.
-pub struct Packages {
+pub(crate) struct Packages {
     pub host_kernel: Kernel,
     pub guest_kernel: Kernel,
     pub guest_agent: PathBuf,
@@ -48,7 +48,7 @@ pub struct Packages {
 }
 
 /// Debian's QEMU, for hosts that compare it with the VMM.
-pub struct Qemu {
+pub(crate) struct Qemu {
     pub program: PathBuf,
     /// Firmware files, by the name under which QEMU loads them.
     pub firmware: Vec<(&'static str, PathBuf)>,
@@ -60,7 +60,7 @@ const SEABIOS: &[&str] = &["bios-256k.bin", "bios-microvm.bin", "vgabios-stdvga.
 const OPTION_ROMS: &[&str] = &["linuxboot.bin", "linuxboot_dma.bin", "pvh.bin", "kvmvapic.bin"];
 
 /// One unpacked kernel package.
-pub struct Kernel {
+pub(crate) struct Kernel {
     pub version: String,
     pub image: PathBuf,
     pub modules: ModuleTree,
@@ -69,7 +69,7 @@ pub struct Kernel {
 /// Downloads and unpacks what is not in the cache yet.
 ///
 /// Hosts run the full kernel, since only it has the i6300esb watchdog; guests run the cloud kernel.
-pub fn fetch(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Packages> {
+pub(crate) fn fetch(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Packages> {
     Ok(Packages {
         host_kernel: kernel(dir, "linux-image-amd64", on_progress)?,
         guest_kernel: kernel(dir, "linux-image-cloud-amd64", on_progress)?,
@@ -79,7 +79,7 @@ pub fn fetch(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Packages
 }
 
 /// The QEMU binary and the few files that the machine types `pc`, `q35` and `microvm` need.
-pub fn fetch_qemu(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Qemu> {
+pub(crate) fn fetch_qemu(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Qemu> {
     let program = unpacked(dir, "qemu-system-x86", on_progress)?.join("usr/bin").join(crate::machine::EMULATOR);
     let seabios = unpacked(dir, "seabios", on_progress)?.join("usr/share/seabios");
     let data = unpacked(dir, "qemu-system-data", on_progress)?.join("usr/share/qemu");
@@ -125,7 +125,7 @@ fn root_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf
     Ok(root)
 }
 
-pub fn root_files_of(dir: &LabDir) -> PathBuf {
+pub(crate) fn root_files_of(dir: &LabDir) -> PathBuf {
     tree_path(dir, "root-files", &[])
 }
 
@@ -137,7 +137,7 @@ fn tree_path(dir: &LabDir, name: &str, additional: &[&str]) -> PathBuf {
 
 /// Like [`Packages::root_files`], plus fio and iperf3. Not part of [`fetch`], because only one scenario needs this large
 /// download.
-pub fn workload_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn workload_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let root = workload_files_of(dir);
     if !root.exists() {
         unpack(dir, &with_dependencies(&[ROOT_PACKAGES, WORKLOAD_PACKAGES].concat())?, &root, on_progress)?;
@@ -145,12 +145,12 @@ pub fn workload_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result
     Ok(root)
 }
 
-pub fn workload_files_of(dir: &LabDir) -> PathBuf {
+pub(crate) fn workload_files_of(dir: &LabDir) -> PathBuf {
     tree_path(dir, "workload-files", WORKLOAD_PACKAGES)
 }
 
 /// Like [`Packages::root_files`], plus tools that inspect hardware.
-pub fn probe_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn probe_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let root = probe_files_of(dir);
     if !root.exists() {
         unpack(dir, &with_dependencies(&[ROOT_PACKAGES, PROBE_PACKAGES].concat())?, &root, on_progress)?;
@@ -158,12 +158,12 @@ pub fn probe_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Pa
     Ok(root)
 }
 
-pub fn probe_files_of(dir: &LabDir) -> PathBuf {
+pub(crate) fn probe_files_of(dir: &LabDir) -> PathBuf {
     tree_path(dir, "probe-files", PROBE_PACKAGES)
 }
 
 /// Like [`Packages::root_files`], plus an X server and `spice-vdagent`.
-pub fn clipboard_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn clipboard_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let root = clipboard_files_of(dir);
     if !root.exists() {
         let mut packages = with_dependencies(&[ROOT_PACKAGES, CLIPBOARD_PACKAGES].concat())?;
@@ -175,12 +175,12 @@ pub fn clipboard_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Resul
     Ok(root)
 }
 
-pub fn clipboard_files_of(dir: &LabDir) -> PathBuf {
+pub(crate) fn clipboard_files_of(dir: &LabDir) -> PathBuf {
     tree_path(dir, "clipboard-files", &[CLIPBOARD_PACKAGES, CLIPBOARD_LEFT_OUT].concat())
 }
 
 /// The files of [`NETWORK_PACKAGES`] and their libraries.
-pub fn network_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn network_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let root = tree_path(dir, "network-files", NETWORK_PACKAGES);
     if !root.exists() {
         // keepalived links libperl through its SNMP libraries.
@@ -191,7 +191,7 @@ pub fn network_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<
 }
 
 /// sg3-utils and libiscsi's tests, with their libraries except the C library.
-pub fn scsi_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn scsi_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let root = dir.cache().join("scsi-files");
     if !root.exists() {
         let is_needed = |name: &str| SCSI_PACKAGES.iter().any(|prefix| name.starts_with(prefix));
@@ -201,7 +201,7 @@ pub fn scsi_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Pat
 }
 
 /// Ceph's daemons and tools, which run on this machine with its C library and its Python.
-pub fn ceph_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn ceph_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let root = dir.cache().join("ceph-files");
     if !root.exists() {
         let is_needed = |name: &str| {
@@ -249,7 +249,7 @@ fn installed_by(simulated: &str, is_needed: fn(&str) -> bool) -> Vec<String> {
 }
 
 /// The directory that holds a package's files.
-pub fn unpacked(dir: &LabDir, package: &str, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn unpacked(dir: &LabDir, package: &str, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let root = dir.cache().join(package);
     if !root.exists() {
         unpack(dir, &[package.to_owned()], &root, on_progress)?;
@@ -292,7 +292,7 @@ pub(super) fn move_into_cache(files: &Path, cached: &Path) -> Result<()> {
 }
 
 /// Runs a command and returns its stdout. On failure, its stderr becomes the error.
-pub fn run(command: &mut Command) -> Result<String> {
+pub(crate) fn run(command: &mut Command) -> Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("run {program}"))?;
     if !output.status.success() {
@@ -302,7 +302,7 @@ pub fn run(command: &mut Command) -> Result<String> {
 }
 
 /// Finds a binary in this machine's standard directories.
-pub fn program(name: &str) -> Result<PathBuf> {
+pub(crate) fn program(name: &str) -> Result<PathBuf> {
     ["/usr/sbin", "/usr/bin", "/sbin", "/bin"]
         .iter()
         .map(|directory| Path::new(directory).join(name))

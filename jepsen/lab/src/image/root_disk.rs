@@ -15,7 +15,7 @@ use super::{packed, tree};
 use crate::paths::LabDir;
 
 /// Debian's files take 25 MiB, its kernel 10.
-pub const ROOT_DISK_BYTES: u64 = 128 << 20;
+pub(crate) const ROOT_DISK_BYTES: u64 = 128 << 20;
 /// The libraries of fio or GTK take another 100 MiB.
 const WORKLOAD_DISK_BYTES: u64 = 256 << 20;
 const SECTOR: u64 = 512;
@@ -43,7 +43,7 @@ macro_rules! script {
 
 /// The kind of system that the disk imitates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// A cloud image, whose kernel supports only virtual hardware.
     Cloud,
     /// A cloud image from Proxmox VE or oVirt, whose only disk driver is virtio-scsi.
@@ -178,7 +178,12 @@ const WORKLOAD: (&str, u32, &str) = ("lib/guest/load", 0o755, script!("load"));
 const DIRECTORIES: &[&str] = &["proc", "sys", "dev", "run", "tmp", "mnt", "home", "root", "var/lib", "etc/dropbear"];
 
 /// Builds the disk, or returns the cached one for the same inputs.
-pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub(crate) fn build(
+    dir: &LabDir,
+    packages: &Packages,
+    kind: Kind,
+    on_progress: &mut dyn FnMut(&str),
+) -> Result<PathBuf> {
     let initrd = packed(dir, "guest-root-initrd.gz", &initrd(packages, kind)?, GZIP)?;
     let boot = [("vmlinuz", kind.kernel(packages).image.as_path()), ("initrd.gz", &initrd)];
     let root_files = match kind {
@@ -196,7 +201,7 @@ pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dy
 }
 
 /// The command line that runs one of the disk's binaries on this machine, with the disk's libraries.
-pub fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
+pub(crate) fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
     let root = match kind {
         Kind::Clipboard => packages::clipboard_files_of(dir),
         Kind::HostDevices | Kind::WithoutVirtio => packages::workload_files_of(dir),

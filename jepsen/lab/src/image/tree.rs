@@ -12,7 +12,7 @@ use super::modules::Module;
 use super::packages::program;
 
 /// Static busybox as /bin/busybox, and a link for each of its applets.
-pub fn add_busybox(archive: &mut Archive) -> Result<()> {
+pub(crate) fn add_busybox(archive: &mut Archive) -> Result<()> {
     let busybox = program("busybox")?;
     if !shared_libraries(&busybox)?.is_empty() {
         bail!("{} is not static: install busybox-static", busybox.display());
@@ -26,12 +26,12 @@ pub fn add_busybox(archive: &mut Archive) -> Result<()> {
 }
 
 /// Adds modules under /lib/modules, and a `load-order` file with one `FILE [PARAMETERS]` line per module.
-pub fn add_modules(archive: &mut Archive, modules: &[Module], parameters: &[(&str, &str)]) {
+pub(crate) fn add_modules(archive: &mut Archive, modules: &[Module], parameters: &[(&str, &str)]) {
     add_module_list(archive, "load-order", modules, parameters);
 }
 
 /// Like [`add_modules`], with another name for the list, so that the modules are not loaded at boot.
-pub fn add_module_list(archive: &mut Archive, list: &str, modules: &[Module], parameters: &[(&str, &str)]) {
+pub(crate) fn add_module_list(archive: &mut Archive, list: &str, modules: &[Module], parameters: &[(&str, &str)]) {
     let mut order = String::new();
     for module in modules {
         archive.file(&format!("lib/modules/{}.ko", module.name), 0o644, &module.bytes);
@@ -43,13 +43,13 @@ pub fn add_module_list(archive: &mut Archive, list: &str, modules: &[Module], pa
 }
 
 /// Adds a binary at `path`, and returns the shared libraries that it needs.
-pub fn add_program(archive: &mut Archive, path: &str, source: &Path) -> Result<BTreeSet<PathBuf>> {
+pub(crate) fn add_program(archive: &mut Archive, path: &str, source: &Path) -> Result<BTreeSet<PathBuf>> {
     archive.file(path, 0o755, &read(source)?);
     shared_libraries(source)
 }
 
 /// Adds libraries at their paths on this machine, so that the loader finds them.
-pub fn add_libraries(archive: &mut Archive, libraries: &BTreeSet<PathBuf>) -> Result<()> {
+pub(crate) fn add_libraries(archive: &mut Archive, libraries: &BTreeSet<PathBuf>) -> Result<()> {
     for library in libraries {
         archive.file(&library.to_string_lossy(), 0o755, &read(library)?);
     }
@@ -70,7 +70,7 @@ fn shared_libraries(program: &Path) -> Result<BTreeSet<PathBuf>> {
     Ok(library_paths(&text))
 }
 
-pub fn library_paths(ldd: &str) -> BTreeSet<PathBuf> {
+pub(crate) fn library_paths(ldd: &str) -> BTreeSet<PathBuf> {
     ldd.lines()
         .flat_map(str::split_whitespace)
         .filter(|word| word.starts_with('/') && !word.ends_with(':'))
@@ -78,7 +78,7 @@ pub fn library_paths(ldd: &str) -> BTreeSet<PathBuf> {
         .collect()
 }
 
-pub fn read(path: &Path) -> Result<Vec<u8>> {
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).with_context(|| format!("read {}", path.display()))
 }
 

@@ -37,7 +37,7 @@ impl Powered for Client {
     }
 }
 
-pub async fn serve(
+pub(crate) async fn serve(
     host: HostId,
     stream: UnixStream,
     exports: Exports,

@@ -22,7 +22,7 @@ use crate::witness::{Witness, WriteRecord, head_text};
 const VOLATILE_LIMIT: usize = 64 << 20;
 const IGNORE_FLUSH_LIMIT: usize = 1 << 30;
 
-pub struct Export {
+pub(crate) struct Export {
     name: String,
     size: u64,
     durable: File,
@@ -33,12 +33,12 @@ pub struct Export {
 }
 
 /// Checks that a host still has power while the overlay's lock is held.
-pub trait Powered {
+pub(crate) trait Powered {
     fn is_powered(&self) -> bool;
 }
 
 impl Export {
-    pub fn open(name: &str, path: &Path, size: u64, ignore_flush: bool) -> Result<Self> {
+    pub(crate) fn open(name: &str, path: &Path, size: u64, ignore_flush: bool) -> Result<Self> {
         let open = || -> io::Result<File> {
             let file = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(path)?;
             file.set_len(size)?;
@@ -56,16 +56,16 @@ impl Export {
     }
 
     /// Records every write to `path`.
-    pub fn witnessed(mut self, path: &Path) -> Result<Self> {
+    pub(crate) fn witnessed(mut self, path: &Path) -> Result<Self> {
         self.witness = Some(Witness::append_to(path)?);
         Ok(self)
     }
 
-    pub fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
-    pub fn read(&self, host: &impl Powered, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    pub(crate) fn read(&self, host: &impl Powered, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut buffer = vec![0; length];
         let overlay = self.lock(host)?;
         self.durable.read_exact_at(&mut buffer, offset)?;
@@ -73,7 +73,14 @@ impl Export {
         Ok(buffer)
     }
 
-    pub fn write(&self, id: HostId, host: &impl Powered, offset: u64, data: &Bytes, force: bool) -> io::Result<()> {
+    pub(crate) fn write(
+        &self,
+        id: HostId,
+        host: &impl Powered,
+        offset: u64,
+        data: &Bytes,
+        force: bool,
+    ) -> io::Result<()> {
         let mut overlay = self.lock(host)?;
         overlay.write(id, offset, data);
         // Record under the lock, so that records are in the order in which writes became visible.
@@ -97,7 +104,7 @@ impl Export {
         Ok(())
     }
 
-    pub fn flush(&self, id: HostId, host: &impl Powered) -> io::Result<()> {
+    pub(crate) fn flush(&self, id: HostId, host: &impl Powered) -> io::Result<()> {
         let mut overlay = self.lock(host)?;
         if self.ignore_flush {
             return Ok(());
@@ -106,31 +113,31 @@ impl Export {
         self.persist(extents)
     }
 
-    pub fn lose_power(&self, host: HostId) -> usize {
+    pub(crate) fn lose_power(&self, host: HostId) -> usize {
         self.hang(host, false);
         self.overlay().lose_power(host)
     }
 
-    pub fn volatile_bytes(&self, host: HostId) -> usize {
+    pub(crate) fn volatile_bytes(&self, host: HostId) -> usize {
         self.overlay().volatile_bytes(host)
     }
 
-    pub fn hang(&self, host: HostId, hang: bool) {
+    pub(crate) fn hang(&self, host: HostId, hang: bool) {
         self.hung.send_if_modified(|hosts| if hang { hosts.insert(host) } else { hosts.remove(&host) });
     }
 
-    pub fn is_hung(&self, host: HostId) -> bool {
+    pub(crate) fn is_hung(&self, host: HostId) -> bool {
         self.hung.borrow().contains(&host)
     }
 
     /// Waits until the disk is not hung for this host.
-    pub async fn wait_until_responsive(&self, host: HostId) {
+    pub(crate) async fn wait_until_responsive(&self, host: HostId) {
         let mut hung = self.hung.subscribe();
         // Cannot fail: the sender lives as long as the export.
         let _ = hung.wait_for(|hosts| !hosts.contains(&host)).await;
     }
 
-    pub fn record(&self, record: &impl Serialize) {
+    pub(crate) fn record(&self, record: &impl Serialize) {
         if let Some(witness) = &self.witness {
             witness.record(record);
         }

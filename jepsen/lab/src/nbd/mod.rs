@@ -5,7 +5,7 @@
 //! records it. FLUSH or FUA moves it to the file.
 
 mod connection;
-pub mod export;
+pub(crate) mod export;
 mod overlay;
 mod proto;
 
@@ -24,17 +24,17 @@ use crate::witness::EventRecord;
 use export::Export;
 
 /// The export name of each host's local disk, which is backed by a per-host file.
-pub const OWN_DISK: &str = "disk";
-pub const OWN_DISK_BYTES: u64 = 4 << 30;
+pub(crate) const OWN_DISK: &str = "disk";
+pub(crate) const OWN_DISK_BYTES: u64 = 4 << 30;
 
 /// A guest's root disk. Its file is installed before the server starts.
-pub const ROOT_DISK: &str = "root";
+pub(crate) const ROOT_DISK: &str = "root";
 
 /// The UEFI variable store for that disk.
-pub const VARIABLES: &str = "efivars";
+pub(crate) const VARIABLES: &str = "efivars";
 
 /// Shared exports, attached to every host in this order.
-pub const SHARED: &[(&str, u64)] = &[
+pub(crate) const SHARED: &[(&str, u64)] = &[
     ("shared", 1 << 30),
     ("shared1", 64 << 20),
     ("shared2", 64 << 20),
@@ -46,9 +46,9 @@ pub const SHARED: &[(&str, u64)] = &[
 
 /// A host's power generation, incremented on power loss. That closes all earlier connections and rejects their pending
 /// requests.
-pub type Incarnation = u64;
+pub(crate) type Incarnation = u64;
 
-pub struct BlockServer {
+pub(crate) struct BlockServer {
     hosts: BTreeMap<HostId, HostDisks>,
 }
 
@@ -61,7 +61,7 @@ struct HostDisks {
 
 impl BlockServer {
     /// Opens all files and listens on every host's socket.
-    pub fn start(dir: &LabDir, config: &LabConfig) -> Result<Arc<Self>> {
+    pub(crate) fn start(dir: &LabDir, config: &LabConfig) -> Result<Arc<Self>> {
         std::fs::create_dir_all(dir.disks()).with_context(|| format!("create {}", dir.disks().display()))?;
         let mut shared = BTreeMap::new();
         for (name, size) in SHARED {
@@ -108,7 +108,7 @@ impl BlockServer {
 
     /// Cuts a host's power and returns the number of unflushed bytes lost. Its connections close, and none of their
     /// pending requests reaches a disk.
-    pub fn lose_power(&self, host: HostId) -> usize {
+    pub(crate) fn lose_power(&self, host: HostId) -> usize {
         let Some(disks) = self.hosts.get(&host) else { return 0 };
         // Increment first, then drop the cached writes. An operation checks the generation under the overlay's lock, so
         // it is either dropped here or rejected.
@@ -122,7 +122,7 @@ impl BlockServer {
     }
 
     /// Makes this host's requests to the export hang, or resumes them.
-    pub fn hang(&self, host: HostId, export: &str, hang: bool) -> Result<()> {
+    pub(crate) fn hang(&self, host: HostId, export: &str, hang: bool) -> Result<()> {
         let disks = self.hosts.get(&host).with_context(|| format!("this lab has no {host}"))?;
         let names = || disks.exports.keys().copied().collect::<Vec<_>>().join(", ");
         let found = disks.exports.get(export).with_context(|| format!("no export {export}: {host} has {}", names()))?;
@@ -133,13 +133,13 @@ impl BlockServer {
     }
 
     /// The host's unflushed bytes on all disks.
-    pub fn volatile_bytes(&self, host: HostId) -> usize {
+    pub(crate) fn volatile_bytes(&self, host: HostId) -> usize {
         let Some(disks) = self.hosts.get(&host) else { return 0 };
         disks.exports.values().map(|export| export.volatile_bytes(host)).sum()
     }
 
     /// Exports that hang for this host.
-    pub fn hung(&self, host: HostId) -> Vec<&'static str> {
+    pub(crate) fn hung(&self, host: HostId) -> Vec<&'static str> {
         let Some(disks) = self.hosts.get(&host) else { return Vec::new() };
         disks.exports.iter().filter(|(_, export)| export.is_hung(host)).map(|(name, _)| *name).collect()
     }

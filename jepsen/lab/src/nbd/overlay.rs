@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::state::HostId;
 
 /// The request alignment, which the handshake advertises.
-pub const SECTOR: usize = 512;
+pub(crate) const SECTOR: usize = 512;
 
 struct Version {
     writer: HostId,
@@ -21,7 +21,7 @@ struct Version {
 
 /// Bytes that became durable: consecutive sectors starting at `offset`.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Extent {
+pub(crate) struct Extent {
     pub offset: u64,
     pub data: Vec<u8>,
 }
@@ -30,7 +30,7 @@ pub struct Extent {
 const MAX_EXTENT: usize = 1 << 20;
 
 #[derive(Default)]
-pub struct Overlay {
+pub(crate) struct Overlay {
     /// Versions of each sector, oldest first, at most one per writer.
     sectors: BTreeMap<u64, Vec<Version>>,
     dirty: BTreeMap<HostId, BTreeSet<u64>>,
@@ -39,7 +39,7 @@ pub struct Overlay {
 impl Overlay {
     /// Caches a write, which is visible to all readers at once. `offset` and the length are multiples of [`SECTOR`], as
     /// checked when the request was parsed.
-    pub fn write(&mut self, writer: HostId, offset: u64, data: &Bytes) {
+    pub(crate) fn write(&mut self, writer: HostId, offset: u64, data: &Bytes) {
         debug_assert!(offset.is_multiple_of(SECTOR as u64) && data.len().is_multiple_of(SECTOR));
         let dirty = self.dirty.entry(writer).or_default();
         for (number, at) in (0..data.len()).step_by(SECTOR).enumerate() {
@@ -52,7 +52,7 @@ impl Overlay {
     }
 
     /// Overlays the cached sectors on `buffer`, which holds the durable data from `offset` on.
-    pub fn read_over(&self, offset: u64, buffer: &mut [u8]) {
+    pub(crate) fn read_over(&self, offset: u64, buffer: &mut [u8]) {
         let first = offset / SECTOR as u64;
         let end = first + (buffer.len() / SECTOR) as u64;
         for (sector, versions) in self.sectors.range(first..end) {
@@ -65,13 +65,13 @@ impl Overlay {
     }
 
     /// Flushes all of a host's writes. The caller must write the returned extents to the file.
-    pub fn flush(&mut self, writer: HostId) -> Vec<Extent> {
+    pub(crate) fn flush(&mut self, writer: HostId) -> Vec<Extent> {
         let sectors = self.dirty.remove(&writer).unwrap_or_default();
         self.settle(writer, sectors)
     }
 
     /// Makes one range of a host's writes durable (a write with FUA).
-    pub fn flush_range(&mut self, writer: HostId, offset: u64, length: usize) -> Vec<Extent> {
+    pub(crate) fn flush_range(&mut self, writer: HostId, offset: u64, length: usize) -> Vec<Extent> {
         let first = offset / SECTOR as u64;
         let end = first + (length / SECTOR) as u64;
         let Some(dirty) = self.dirty.get_mut(&writer) else { return Vec::new() };
@@ -83,7 +83,7 @@ impl Overlay {
     }
 
     /// Drops a host's unflushed writes and returns their size in bytes.
-    pub fn lose_power(&mut self, writer: HostId) -> usize {
+    pub(crate) fn lose_power(&mut self, writer: HostId) -> usize {
         let lost = self.dirty.remove(&writer).unwrap_or_default();
         for sector in &lost {
             if let Some(versions) = self.sectors.get_mut(sector) {
@@ -97,7 +97,7 @@ impl Overlay {
     }
 
     /// The host's unflushed bytes.
-    pub fn volatile_bytes(&self, writer: HostId) -> usize {
+    pub(crate) fn volatile_bytes(&self, writer: HostId) -> usize {
         self.dirty.get(&writer).map_or(0, |sectors| sectors.len() * SECTOR)
     }
 

@@ -17,21 +17,21 @@ const FLAG_NO_ZEROES: u16 = 2;
 /// Has flags, sends FLUSH, sends FUA.
 const TRANSMISSION_FLAGS: u16 = 1 | 4 | 8;
 
-pub const OPTION_HEADER: usize = 16;
-pub const REQUEST_HEADER: usize = 28;
+pub(crate) const OPTION_HEADER: usize = 16;
+pub(crate) const REQUEST_HEADER: usize = 28;
 /// Only the export name in an option's data is used, and names are short.
-pub const MAX_OPTION_DATA: u32 = 4096;
+pub(crate) const MAX_OPTION_DATA: u32 = 4096;
 /// Advertised to clients as the maximum block size.
-pub const MAX_REQUEST: u32 = 32 << 20;
+pub(crate) const MAX_REQUEST: u32 = 32 << 20;
 
-pub const REPLY_ACK: u32 = 1;
-pub const REPLY_INFO: u32 = 3;
-pub const ERROR_UNSUPPORTED: u32 = 0x8000_0001;
-pub const ERROR_INVALID: u32 = 0x8000_0003;
-pub const ERROR_UNKNOWN: u32 = 0x8000_0006;
+pub(crate) const REPLY_ACK: u32 = 1;
+pub(crate) const REPLY_INFO: u32 = 3;
+pub(crate) const ERROR_UNSUPPORTED: u32 = 0x8000_0001;
+pub(crate) const ERROR_INVALID: u32 = 0x8000_0003;
+pub(crate) const ERROR_UNKNOWN: u32 = 0x8000_0006;
 
 #[derive(Debug, Error, PartialEq, Eq)]
-pub enum ProtocolError {
+pub(crate) enum ProtocolError {
     #[error("option magic {0:#x} is not IHAVEOPT")]
     OptionMagic(u64),
     #[error("option data of {0} bytes is over the limit of {MAX_OPTION_DATA}")]
@@ -47,7 +47,7 @@ pub enum ProtocolError {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OptionKind {
+pub(crate) enum OptionKind {
     Abort,
     Info,
     Go,
@@ -55,14 +55,14 @@ pub enum OptionKind {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OptionHeader {
+pub(crate) struct OptionHeader {
     pub raw: u32,
     pub kind: OptionKind,
     pub length: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Command {
+pub(crate) enum Command {
     Read,
     Write { force: bool },
     Disconnect,
@@ -73,7 +73,7 @@ pub enum Command {
 /// A request of the transmission phase. `offset` and `length` are unvalidated; call [`Request::fits`] before using
 /// them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Request {
+pub(crate) struct Request {
     pub command: Command,
     pub cookie: u64,
     pub offset: u64,
@@ -82,14 +82,14 @@ pub struct Request {
 
 /// Error numbers of simple replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReplyError {
+pub(crate) enum ReplyError {
     Io = 5,
     Invalid = 22,
     NoSpace = 28,
     Unsupported = 95,
 }
 
-pub fn greeting() -> [u8; 18] {
+pub(crate) fn greeting() -> [u8; 18] {
     let mut bytes = [0; 18];
     bytes[..8].copy_from_slice(&MAGIC.to_be_bytes());
     bytes[8..16].copy_from_slice(&OPTION_MAGIC.to_be_bytes());
@@ -98,7 +98,7 @@ pub fn greeting() -> [u8; 18] {
 }
 
 /// Validates the client's handshake flags.
-pub fn check_client_flags(bytes: [u8; 4]) -> Result<(), ProtocolError> {
+pub(crate) fn check_client_flags(bytes: [u8; 4]) -> Result<(), ProtocolError> {
     let flags = u32::from_be_bytes(bytes);
     if flags & !u32::from(FLAG_FIXED_NEWSTYLE | FLAG_NO_ZEROES) != 0 {
         return Err(ProtocolError::ClientFlags(flags));
@@ -106,7 +106,7 @@ pub fn check_client_flags(bytes: [u8; 4]) -> Result<(), ProtocolError> {
     Ok(())
 }
 
-pub fn parse_option_header(bytes: &[u8; OPTION_HEADER]) -> Result<OptionHeader, ProtocolError> {
+pub(crate) fn parse_option_header(bytes: &[u8; OPTION_HEADER]) -> Result<OptionHeader, ProtocolError> {
     let magic = u64_at(bytes, 0);
     if magic != OPTION_MAGIC {
         return Err(ProtocolError::OptionMagic(magic));
@@ -125,7 +125,7 @@ pub fn parse_option_header(bytes: &[u8; OPTION_HEADER]) -> Result<OptionHeader, 
 }
 
 /// Parses the export name from INFO or GO data: name length, name, request count, information requests.
-pub fn parse_export_name(data: &[u8]) -> Result<&str, ProtocolError> {
+pub(crate) fn parse_export_name(data: &[u8]) -> Result<&str, ProtocolError> {
     let (length, remaining) = data.split_first_chunk::<4>().ok_or(ProtocolError::OptionData)?;
     let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_| ProtocolError::OptionData)?;
     let (name, remaining) = remaining.split_at_checked(length).ok_or(ProtocolError::OptionData)?;
@@ -136,7 +136,7 @@ pub fn parse_export_name(data: &[u8]) -> Result<&str, ProtocolError> {
     std::str::from_utf8(name).map_err(|_| ProtocolError::OptionData)
 }
 
-pub fn option_reply(option: u32, reply: u32, data: &[u8]) -> Vec<u8> {
+pub(crate) fn option_reply(option: u32, reply: u32, data: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(20 + data.len());
     bytes.extend_from_slice(&OPTION_REPLY_MAGIC.to_be_bytes());
     bytes.extend_from_slice(&option.to_be_bytes());
@@ -147,7 +147,7 @@ pub fn option_reply(option: u32, reply: u32, data: &[u8]) -> Vec<u8> {
 }
 
 /// The export's INFO replies: size and flags, then the minimum, preferred and maximum block sizes.
-pub fn export_information(size: u64) -> [Vec<u8>; 2] {
+pub(crate) fn export_information(size: u64) -> [Vec<u8>; 2] {
     let mut export = vec![0, 0];
     export.extend_from_slice(&size.to_be_bytes());
     export.extend_from_slice(&TRANSMISSION_FLAGS.to_be_bytes());
@@ -158,7 +158,7 @@ pub fn export_information(size: u64) -> [Vec<u8>; 2] {
     [export, blocks]
 }
 
-pub fn parse_request(bytes: &[u8; REQUEST_HEADER]) -> Result<Request, ProtocolError> {
+pub(crate) fn parse_request(bytes: &[u8; REQUEST_HEADER]) -> Result<Request, ProtocolError> {
     const FORCE_UNIT_ACCESS: u16 = 1;
     let magic = u32_at(bytes, 0);
     if magic != REQUEST_MAGIC {
@@ -182,7 +182,7 @@ pub fn parse_request(bytes: &[u8; REQUEST_HEADER]) -> Result<Request, ProtocolEr
 
 impl Request {
     /// Whether a read or a write lies inside a disk of `size` bytes, in whole sectors.
-    pub fn fits(&self, size: u64) -> Result<(), ReplyError> {
+    pub(crate) fn fits(&self, size: u64) -> Result<(), ReplyError> {
         if self.length == 0 || self.length > MAX_REQUEST {
             return Err(ReplyError::Invalid);
         }
@@ -198,7 +198,7 @@ impl Request {
     }
 }
 
-pub fn reply_header(cookie: u64, error: Option<ReplyError>) -> [u8; 16] {
+pub(crate) fn reply_header(cookie: u64, error: Option<ReplyError>) -> [u8; 16] {
     let mut bytes = [0; 16];
     bytes[..4].copy_from_slice(&REPLY_MAGIC.to_be_bytes());
     bytes[4..8].copy_from_slice(&error.map_or(0, |error| error as u32).to_be_bytes());

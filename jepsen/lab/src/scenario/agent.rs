@@ -16,7 +16,7 @@ const ADDRESS: &str = "10.77.0.102";
 /// The agent starts after userland, and the observer then reports at most every 30 s.
 const FACTS_TIMEOUT: Duration = Duration::from_secs(180);
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let (via, runner) = (HostId(1), HostId(2));
@@ -75,7 +75,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 }
 
 /// Waits until the hostname, OS and address are in the log.
-pub async fn facts(stage: &Stage, guest: &Guest, address: &str) -> Result<()> {
+pub(crate) async fn facts(stage: &Stage, guest: &Guest, address: &str) -> Result<()> {
     let known = stage
         .until("the guest's facts", FACTS_TIMEOUT, async || {
             let shown = guest.show(stage, stage.hosts().last().context("a lab without hosts")?).await?;

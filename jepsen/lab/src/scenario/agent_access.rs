@@ -14,7 +14,7 @@ const KEY_FILE: &str = "/root/.ssh/authorized_keys";
 const DISK: &str = "/var/lib/quorate/images/trim.raw";
 const DUMP: &str = "/var/lib/quorate/guest.core";
 
-pub async fn accounts(stage: &Stage, via: HostId, guest: &Guest) -> Result<()> {
+pub(crate) async fn accounts(stage: &Stage, via: HostId, guest: &Guest) -> Result<()> {
     stage.log_step("set a password, and add and remove an SSH key");
     let name = guest.name.as_str();
     // Debian's busybox has no chpasswd, so a script records what the agent passes to it.
@@ -43,7 +43,7 @@ pub async fn accounts(stage: &Stage, via: HostId, guest: &Guest) -> Result<()> {
     Ok(())
 }
 
-pub async fn memory_dump(stage: &Stage, via: HostId, guest: &Guest) -> Result<()> {
+pub(crate) async fn memory_dump(stage: &Stage, via: HostId, guest: &Guest) -> Result<()> {
     stage.log_step("a memory dump contains a file of the guest's RAM disk");
     let marker = guest.sh(stage, via, "tee /run/marker </proc/sys/kernel/random/uuid").await?;
     let script = format!(
@@ -71,7 +71,7 @@ async fn logged_markers(stage: &Stage, via: HostId, guest: &Guest) -> Result<Str
     Ok(log.lines().filter_map(|line| line.strip_prefix("marker ")).collect::<Vec<_>>().join(" "))
 }
 
-pub async fn print_across_migration(stage: &Stage, via: HostId, to: HostId, guest: &Guest) -> Result<()> {
+pub(crate) async fn print_across_migration(stage: &Stage, via: HostId, to: HostId, guest: &Guest) -> Result<()> {
     stage.log_step("write to the serial console before and after a migration");
     print_marker(stage, via, guest, "started").await?;
     let migrate = ["/usr/bin/quorate", "vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait", "--timeout=5m"];
@@ -80,7 +80,7 @@ pub async fn print_across_migration(stage: &Stage, via: HostId, to: HostId, gues
     print_marker(stage, via, guest, "migrated").await
 }
 
-pub async fn restart_and_trim(stage: &Stage, via: HostId, runner: HostId, guest: &Guest) -> Result<()> {
+pub(crate) async fn restart_and_trim(stage: &Stage, via: HostId, runner: HostId, guest: &Guest) -> Result<()> {
     stage.log_step("a trim frees the space of a deleted file on the host");
     stage.sh(runner, &format!("mkdir -p $(dirname {DISK}); truncate -s 32M {DISK}")).await?;
     let (disk, command_line) = (format!("id=data,path={DISK}"), format!("{COMMAND_LINE} disk=none"));
@@ -98,7 +98,7 @@ pub async fn restart_and_trim(stage: &Stage, via: HostId, runner: HostId, guest:
     Ok(())
 }
 
-pub async fn serial_log_and_history(stage: &Stage, via: HostId, runner: HostId, guest: &Guest) -> Result<()> {
+pub(crate) async fn serial_log_and_history(stage: &Stage, via: HostId, runner: HostId, guest: &Guest) -> Result<()> {
     stage.log_step("the serial log survives a crash of the VMM, and is deleted with the VM");
     stage.sh(runner, "kill -9 $(pidof vmm)").await?;
     guest.reaches(stage, via, "Down", BOOT_LIMIT).await?;

@@ -28,7 +28,7 @@ const X_SERVER_READY: &str = "quorate-guest runs its X server";
 const XCLIP: &str = "xclip -display :0 -selection clipboard";
 const TIMEOUT: Duration = Duration::from_secs(240);
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     stage.fill_shared_disk(DISK, &image::root_disk(&stage.dir, Kind::Clipboard, &mut |text| println!("{text}"))?)?;
     stage.form_ready_cluster().await?;
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{DISK}");

@@ -17,7 +17,7 @@ const STEP_DAYS: u32 = 40;
 const OFF_DAYS: u32 = 730;
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     stage.form_cluster().await?;
     let mut table = Table::default();
     let mut day = 0;

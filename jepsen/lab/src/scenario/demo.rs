@@ -21,7 +21,7 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(150);
 const PING: &str = "ping -c 1 -W 5";
 const PING_TIMEOUT: Duration = Duration::from_secs(90);
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
 
     stage.log_step("form a cluster of three hosts");

@@ -8,7 +8,7 @@ mod eviction;
 mod guest_reservations;
 mod lease;
 mod multipath;
-pub mod outage;
+pub(crate) mod outage;
 mod spm;
 
 use std::path::Path;
@@ -34,15 +34,15 @@ const SMOKE_TIMEOUT_S: u64 = 1200;
 const SERVER: HostId = HostId(1);
 const CLIENT_HOST: HostId = HostId(2);
 /// Lines for hostd.toml: storage work starves an emulated host for longer than the default election timeout.
-pub const SLOW_TIMERS: &str = "[timers]\nheartbeat_ms = 500\nelection_min_ms = 2500\nelection_max_ms = 3900\n";
+pub(crate) const SLOW_TIMERS: &str = "[timers]\nheartbeat_ms = 500\nelection_min_ms = 2500\nelection_max_ms = 3900\n";
 /// Loading one stops an emulated host for seconds, so that is done before it is a member of a cluster.
 const STORAGE_MODULES: &str = "nfsv3 nfsv4 rpcsec_gss_krb5 iscsi_tcp sd_mod dm_multipath dm_service_time";
 /// Extracts what [`bundle`] packed into /root/domains.
-pub const UNPACK_BUNDLE: &str = "tar -xf /dev/disk/by-id/virtio-bundle -C /root";
+pub(crate) const UNPACK_BUNDLE: &str = "tar -xf /dev/disk/by-id/virtio-bundle -C /root";
 
 /// The parts are independent and take an hour in total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Part {
+pub(crate) enum Part {
     /// An iSCSI domain with two portals loses a path under a guest, gets it back, and its LUN grows.
     Multipath,
     /// A guest on a direct LUN migrates, and LUNs of a domain, a host or another VM are rejected.
@@ -73,7 +73,7 @@ pub enum Part {
 
 /// If `parts` is empty, runs all parts except [`Part::Ceph`], which needs other hosts. `runs` is the number of
 /// snapshots, of backups, and of migrations on each Ceph domain.
-pub async fn run(stage: &mut Stage, parts: &[Part], runs: Option<u32>) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, parts: &[Part], runs: Option<u32>) -> Result<()> {
     let (snapshots, migrations) = (runs.unwrap_or(50), runs.unwrap_or(20));
     prepare(stage, "").await?;
     // Each domain costs every host its setup and its probes, so a run gets only those that it needs.
@@ -121,7 +121,7 @@ pub async fn run(stage: &mut Stage, parts: &[Part], runs: Option<u32>) -> Result
 
 /// The short scenario on NFS and a LUN. `vm` runs on `runner` with a shell on its console, and migrates to `target`,
 /// which is also the NFS server. Both hosts have extracted the bundle, and `lost` has no power.
-pub async fn smoke_test(stage: &Stage, vm: &str, runner: HostId, target: HostId, lost: HostId) -> Result<()> {
+pub(crate) async fn smoke_test(stage: &Stage, vm: &str, runner: HostId, target: HostId, lost: HostId) -> Result<()> {
     // The lost host may be the SPM, and no lease fences a host whose clock can stop, as an emulated one's can.
     spm::fence_from(stage, runner, lost).await?;
     let line = format!("smoke {vm} {target} {}", target.address());
@@ -191,7 +191,7 @@ async fn prepare(stage: &Stage, settings: &str) -> Result<()> {
 }
 
 /// Writes the bundle to a shared disk, which is faster than pushing it through the agents.
-pub fn bundle(stage: &Stage, package: &Path) -> Result<()> {
+pub(crate) fn bundle(stage: &Stage, package: &Path) -> Result<()> {
     let (work, images) = (package.parent().context("the package has no directory")?, Images::current(&stage.dir)?);
     let lines = r#"rm -rf domains; cp -r "$1" domains; cd domains; cp "$2" quorate.deb; cp "$3" guest-vmlinuz; cp "$4" guest-initrd.gz
         as --32 -o writer.o writer.s; objcopy -O binary writer.o writer.raw; truncate -s 16M writer.raw

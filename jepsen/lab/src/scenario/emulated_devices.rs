@@ -34,7 +34,7 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 const TIMEOUT: Duration = Duration::from_secs(480);
 
 /// Splits `runs` migrations between the two firmware types.
-pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let disk = image::root_disk(&stage.dir, Kind::WithoutVirtio, &mut |text| println!("{text}"))?;
     stage.fill_shared_disk(BOOT_DISK, &disk)?;
     stage.form_ready_cluster().await?;

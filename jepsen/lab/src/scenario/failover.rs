@@ -24,7 +24,7 @@ enum Fault {
     DiskHangs,
 }
 
-pub async fn run(stage: &mut Stage, runs: u32, options: &ScenarioOptions) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, runs: u32, options: &ScenarioOptions) -> Result<()> {
     let fault = if options.hang { Fault::DiskHangs } else { Fault::PowerOff };
     stage.form_cluster().await?;
     if options.delay_ms > 0 {

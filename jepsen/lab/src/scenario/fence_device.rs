@@ -20,7 +20,7 @@ const PORT: u16 = 6230;
 const PASSWORD: &str = "lab-s3cret";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Behavior {
+pub(crate) enum Behavior {
     Healthy,
     /// Accepts the connection and never responds.
     Dead,
@@ -32,13 +32,17 @@ pub enum Behavior {
     Locked,
 }
 
-pub struct FenceDevices {
+pub(crate) struct FenceDevices {
     behavior: Arc<Mutex<Behavior>>,
 }
 
 impl FenceDevices {
     /// Starts the listener and configures a device for each host.
-    pub async fn install(stage: &Stage, via: HostId, hosts: impl Iterator<Item = HostId>) -> Result<FenceDevices> {
+    pub(crate) async fn install(
+        stage: &Stage,
+        via: HostId,
+        hosts: impl Iterator<Item = HostId>,
+    ) -> Result<FenceDevices> {
         let netns = format!("quorate-lab-{}", stage.dir.tag());
         let listener = std::thread::spawn(move || listen_inside(&netns)).join();
         let listener = listener.map_err(|_| anyhow::anyhow!("the fence device thread panicked"))??;
@@ -65,13 +69,13 @@ impl FenceDevices {
         Ok(FenceDevices { behavior })
     }
 
-    pub fn set_behavior(&self, behavior: Behavior) {
+    pub(crate) fn set_behavior(&self, behavior: Behavior) {
         *self.behavior.lock().unwrap_or_else(PoisonError::into_inner) = behavior;
     }
 }
 
 /// Verifies the device of a running host now, instead of at the leader's next check.
-pub async fn verify(stage: &Stage, via: HostId, host: HostId) -> Result<()> {
+pub(crate) async fn verify(stage: &Stage, via: HostId, host: HostId) -> Result<()> {
     stage.quorate(via, &["fence-device", "test", &host.to_string()]).await.map(drop)
 }
 

@@ -46,7 +46,7 @@ impl Firmware {
 
 type Turn = (Firmware, Program);
 
-pub async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
     let mut times: BTreeMap<(Turn, usize), Vec<f64>> = BTreeMap::new();
     let mut broken = 0;
     for round in 0..rounds {

@@ -22,7 +22,7 @@ const USER: &str = "alice";
 const ADDRESS: &str = "10.77.0.105";
 const CLIENT_HOST: HostId = HostId(1);
 /// A blank display compresses to less than any display with text.
-pub const DARK_PNG_BYTES: u32 = 6000;
+pub(crate) const DARK_PNG_BYTES: u32 = 6000;
 const LOGIN_LIMIT: Duration = Duration::from_secs(150);
 /// Per attempt. An attempt hangs if the emulator was stalled when its packets arrived.
 const TRY_LIMIT: Duration = Duration::from_secs(30);
@@ -32,7 +32,7 @@ const USER_DATA: &str = "#!/bin/bash\necho \"$(hostname) is set up by bash\"\nec
 const USER_DATA_ON_HOST: &str = "/tmp/user-data";
 
 /// Without `second_host` the scenario ends after the first boot.
-pub async fn run(stage: &mut Stage, first_host: HostId, second_host: Option<HostId>) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, first_host: HostId, second_host: Option<HostId>) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let keys = tempfile::tempdir().context("a directory for keys")?;

@@ -14,7 +14,7 @@ use crate::state::HostId;
 /// Outside the hosts' address range.
 const ADDRESS: &str = "10.77.0.101";
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let (via, runner) = (HostId(1), HostId(2));

@@ -9,14 +9,14 @@ use super::memory::{MAX_OVERHEAD_MIB, beyond_ram};
 use super::stage::{CommandOutput, ConsoleLine, Counter, Stage};
 use crate::state::HostId;
 
-pub const KERNEL: &str = "/usr/share/quorate/images/guest-vmlinuz";
-pub const INITRD: &str = "/usr/share/quorate/images/guest-initrd.gz";
+pub(crate) const KERNEL: &str = "/usr/share/quorate/images/guest-vmlinuz";
+pub(crate) const INITRD: &str = "/usr/share/quorate/images/guest-initrd.gz";
 /// The same initrd with the QEMU guest agent.
-pub const AGENT_INITRD: &str = "/usr/share/quorate/images/guest-agent-initrd.gz";
+pub(crate) const AGENT_INITRD: &str = "/usr/share/quorate/images/guest-agent-initrd.gz";
 /// The self-tests and mitigations would take a third of a nested boot.
-pub const COMMAND_LINE: &str = "console=ttyS0 quiet mitigations=off cryptomgr.notests";
+pub(crate) const COMMAND_LINE: &str = "console=ttyS0 quiet mitigations=off cryptomgr.notests";
 /// A boot from disk takes two minutes on two idle cores, and over five beside a compiler.
-pub const BOOT_LIMIT: Duration = Duration::from_secs(600);
+pub(crate) const BOOT_LIMIT: Duration = Duration::from_secs(600);
 const CONSOLE_TRIES: u32 = 4;
 
 /// Time for the VMM to release its boot-only memory, which it does after hostd's first metrics request.
@@ -24,14 +24,14 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A defined guest.
-pub struct Guest {
+pub(crate) struct Guest {
     pub name: String,
     /// Its id, which is also the name of its directory on its host.
     pub id: String,
 }
 
 /// Guest configuration, apart from the shared images.
-pub struct GuestSpec<'a> {
+pub(crate) struct GuestSpec<'a> {
     pub vcpus: u32,
     /// `shared1` to `shared4`: small disks that all hosts see. The guest stamps the first.
     pub disks: &'a [&'a str],
@@ -44,7 +44,7 @@ pub struct GuestSpec<'a> {
 }
 
 impl Guest {
-    pub async fn define(stage: &Stage, via: HostId, name: &str, shape: &GuestSpec<'_>) -> Result<Guest> {
+    pub(crate) async fn define(stage: &Stage, via: HostId, name: &str, shape: &GuestSpec<'_>) -> Result<Guest> {
         let vcpus = shape.vcpus.to_string();
         let disk = |export: &&str| format!("id={export},path=/dev/disk/by-id/virtio-{export}");
         let disks: Vec<String> = shape.disks.iter().map(disk).collect();
@@ -68,21 +68,21 @@ impl Guest {
     }
 
     /// Looks up an existing VM.
-    pub async fn defined(stage: &Stage, via: HostId, name: &str) -> Result<Guest> {
+    pub(crate) async fn defined(stage: &Stage, via: HostId, name: &str) -> Result<Guest> {
         let shown = stage.query(via, &["vm", "show", name]).await?;
         let id = field(&shown, "id").and_then(Value::as_str).context("`vm show` has no ID")?;
         Ok(Guest { name: name.to_owned(), id: id.to_owned() })
     }
 
     /// Starts the guest on a host and returns the console line that marks userland.
-    pub async fn start(&self, stage: &Stage, via: HostId, host: HostId) -> Result<ConsoleLine> {
+    pub(crate) async fn start(&self, stage: &Stage, via: HostId, host: HostId) -> Result<ConsoleLine> {
         let since_ns = stage.now_ns();
         stage.quorate(via, &["vm", "start", &self.name, "--host", &host.to_string(), "--no-wait"]).await?;
         self.boots(stage, host, since_ns).await
     }
 
     /// Waits until it reaches userland on `host`.
-    pub async fn boots(&self, stage: &Stage, host: HostId, since_ns: u64) -> Result<ConsoleLine> {
+    pub(crate) async fn boots(&self, stage: &Stage, host: HostId, since_ns: u64) -> Result<ConsoleLine> {
         let what = format!("{} reaches userland on {host}", self.name);
         let up = stage
             .until(&what, BOOT_LIMIT, async || {
@@ -98,14 +98,14 @@ impl Guest {
     }
 
     /// Waits for a counter line at or after `since_ns`, and returns the first. Unlike a query, this costs no host time.
-    pub async fn counts(&self, stage: &Stage, host: HostId, since_ns: u64) -> Result<Counter> {
+    pub(crate) async fn counts(&self, stage: &Stage, host: HostId, since_ns: u64) -> Result<Counter> {
         let first = async || Ok(stage.counters(host, &self.id, since_ns)?.into_iter().next());
         stage.until(&format!("{} counts on {host}", self.name), BOOT_LIMIT, first).await
     }
 
     /// Returns the VMM's memory overhead in MiB, after it has released its boot-only memory. Runs for all remaining
     /// guests at the end of a scenario; call it explicitly before stopping a guest that did more than boot.
-    pub async fn measure_vmm_overhead(&self, stage: &Stage, host: HostId) -> Result<f64> {
+    pub(crate) async fn measure_vmm_overhead(&self, stage: &Stage, host: HostId) -> Result<f64> {
         let mine =
             format!("for p in $(pidof vmm); do grep -q {} /proc/$p/cmdline && cat /proc/$p/smaps; done; true", self.id);
         let shown = self.show(stage, host).await?;
@@ -128,37 +128,37 @@ impl Guest {
         }
     }
 
-    pub async fn show(&self, stage: &Stage, via: HostId) -> Result<Value> {
+    pub(crate) async fn show(&self, stage: &Stage, via: HostId) -> Result<Value> {
         stage.query(via, &["vm", "show", &self.name]).await
     }
 
-    pub async fn status(&self, stage: &Stage, via: HostId) -> Result<String> {
+    pub(crate) async fn status(&self, stage: &Stage, via: HostId) -> Result<String> {
         let shown = self.show(stage, via).await?;
         Ok(field(&shown, "status").and_then(Value::as_str).unwrap_or_default().to_owned())
     }
 
     /// The epoch of its current permit.
-    pub async fn epoch(&self, stage: &Stage, via: HostId) -> Result<u64> {
+    pub(crate) async fn epoch(&self, stage: &Stage, via: HostId) -> Result<u64> {
         let shown = self.show(stage, via).await?;
         let epoch = field(&shown, "epoch").and_then(Value::as_u64);
         epoch.with_context(|| format!("{} has no permit", self.name))
     }
 
     /// Where it runs.
-    pub async fn home(&self, stage: &Stage, via: HostId) -> Result<HostId> {
+    pub(crate) async fn home(&self, stage: &Stage, via: HostId) -> Result<HostId> {
         let shown = self.show(stage, via).await?;
         let name = field(&shown, "host_name").and_then(Value::as_str).context("the guest has no host")?;
         name.parse().map_err(anyhow::Error::msg)
     }
 
-    pub async fn reaches(&self, stage: &Stage, via: HostId, status: &str, limit: Duration) -> Result<()> {
+    pub(crate) async fn reaches(&self, stage: &Stage, via: HostId, status: &str, limit: Duration) -> Result<()> {
         let what = format!("{} is {status}", self.name);
         stage.until(&what, limit, async || Ok((self.status(stage, via).await? == status).then_some(()))).await
     }
 
     /// Types lines on the console from any `host` and returns their output, or the partial output after 75 s. A session
     /// replays earlier output, so markers delimit the result.
-    pub async fn console(&self, stage: &Stage, host: HostId, lines: &[&str]) -> Result<String> {
+    pub(crate) async fn console(&self, stage: &Stage, host: HostId, lines: &[&str]) -> Result<String> {
         let mark = format!("output-{}", stage.now_ns());
         ensure!(!lines.iter().any(|line| line.contains('\'')), "a line with a quote cannot be typed: {lines:?}");
         let typed: String = lines.iter().map(|line| format!(" '{line}'")).collect();
@@ -183,19 +183,19 @@ impl Guest {
     }
 
     /// Runs a shell script in the guest through its agent, and returns its stdout. The script must succeed.
-    pub async fn sh(&self, stage: &Stage, via: HostId, script: &str) -> Result<String> {
+    pub(crate) async fn sh(&self, stage: &Stage, via: HostId, script: &str) -> Result<String> {
         let exec = ["guest", "exec", &self.name, "--timeout", "2m", "--", "/bin/sh", "-c", script];
         let CommandOutput { code, stdout, stderr } = stage.try_quorate_quietly(via, &exec).await?;
         ensure!(code == 0, "{script:?} in {} exited with {code}: {stdout}{stderr}", self.name);
         Ok(stdout)
     }
 
-    pub async fn stop(&self, stage: &Stage, via: HostId) -> Result<()> {
+    pub(crate) async fn stop(&self, stage: &Stage, via: HostId) -> Result<()> {
         stage.quorate(via, &["vm", "stop", &self.name, "--wait", "--timeout=3m"]).await.map(drop)
     }
 }
 
 /// A field of an object that may be wrapped in a read's envelope.
-pub fn field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
+pub(crate) fn field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     value.get(name).or_else(|| value.as_object()?.values().find_map(|inner| inner.get(name)))
 }

@@ -24,7 +24,7 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(240);
 const STALLED: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Fault {
+pub(crate) enum Fault {
     PowerOff,
     /// Runs under load and reaches its storage, but no other host.
     CutOff,
@@ -93,7 +93,7 @@ impl Fault {
 }
 
 /// `only` restricts the run to one fault.
-pub async fn run(stage: &mut Stage, runs: u32, fence_devices: bool, only: Option<Fault>) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, runs: u32, fence_devices: bool, only: Option<Fault>) -> Result<()> {
     stage.hosts_are_watched().await?;
     stage.form_ready_cluster().await?;
     let first = HostId(1);

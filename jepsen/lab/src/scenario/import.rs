@@ -87,7 +87,7 @@ const VMX_IDENTITY: &str = "uuid=02014d56-0403-0605-0708-090a0b0c0d0e \
     serial=VMware-56_4d_01_02_03_04_05_06-07_08_09_0a_0b_0c_0d_0e mac=00:50:56:00:00:02";
 
 /// With `is_short`, imports only one VM.
-pub async fn run(stage: &mut Stage, is_short: bool) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, is_short: bool) -> Result<()> {
     let mut table = Table::default();
     check_host(stage).await?;
     table.row("host check: KVM, storage, probe guest", "ok", "ok");

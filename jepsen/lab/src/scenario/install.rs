@@ -20,12 +20,12 @@ use crate::lifecycle;
 use crate::state::HostId;
 
 const SECTION: &str = "## A first cluster";
-pub const PACKAGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hostd/packaging/package");
-pub const TRANSFER_DISK: &str = "shared";
+pub(crate) const PACKAGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hostd/packaging/package");
+pub(crate) const TRANSFER_DISK: &str = "shared";
 
 /// What else runs on the installed hosts, whose boot takes longer than most scenarios.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Extra {
+pub(crate) enum Extra {
     None,
     SharedStorage,
     InstallerAndReboot,
@@ -44,7 +44,7 @@ async fn first_cluster(stage: &Stage, extra: Extra) -> Result<String> {
 
 /// Sets up another scenario: runs the README's first cluster with slow timers, and stops before the first command that
 /// contains `end`.
-pub async fn first_cluster_until(stage: &Stage, extra: Extra, end: &str) -> Result<()> {
+pub(crate) async fn first_cluster_until(stage: &Stage, extra: Extra, end: &str) -> Result<()> {
     copy_package(stage, extra).await?;
     stage.log_step("run the README's first commands");
     readme::run_while(stage, SECTION, domains::SLOW_TIMERS, |command| !command.contains(end)).await?;
@@ -72,7 +72,7 @@ async fn copy_package(stage: &Stage, extra: Extra) -> Result<String> {
 }
 
 /// Copies a file to hosts through a shared disk, because their agents would take minutes.
-pub async fn transfer(
+pub(crate) async fn transfer(
     stage: &Stage,
     hosts: impl IntoIterator<Item = HostId>,
     source: &Path,
@@ -89,7 +89,7 @@ pub async fn transfer(
     try_join_all(hosts.into_iter().map(|host| stage.sh(host, &copy))).await.map(drop)
 }
 
-pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
     let is_long = extra == Extra::InstallerAndReboot;
     let mut table = Table::default();
 
@@ -192,7 +192,7 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
 const OOM_SCORE: &str = "cat /proc/$(pidof vmm)/oom_score_adj";
 
 /// Builds the package from the product's binaries, without the symbols, which emulated hosts are slow to unpack.
-pub fn package(to: &Path) -> Result<PathBuf> {
+pub(crate) fn package(to: &Path) -> Result<PathBuf> {
     let output = image::run(
         Command::new(PACKAGER).env("STRIP_OPTION", "--strip-all").arg(lifecycle::programs_directory()?).arg(to),
     )?;

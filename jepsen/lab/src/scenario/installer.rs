@@ -26,7 +26,7 @@ const DISC: &str = "shared";
 /// Boots the ISO with run once although the disk of `vm` is bootable, then the disk. Returns the seconds until the
 /// installer's first prompt, and checks the graphical console too. `vm` must use BIOS, because the emulator may crash
 /// during the long UEFI load.
-pub async fn boots_once(stage: &Stage, host: HostId, vm: &str) -> Result<f64> {
+pub(crate) async fn boots_once(stage: &Stage, host: HostId, vm: &str) -> Result<f64> {
     stage.log_step("boot an installer ISO once, then the disk");
     let image = installer::build(&stage.dir, &mut |text| println!("{text}"))?;
     stage.fill_shared_disk(DISC, &image)?;
@@ -51,7 +51,7 @@ pub async fn boots_once(stage: &Stage, host: HostId, vm: &str) -> Result<f64> {
     Ok((prompt.t_ns - since_ns) as f64 / 1e9)
 }
 
-pub async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
+pub(crate) async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.log_step("copy an installer ISO to a host and boot it");
     let image = installer::build(&stage.dir, &mut |text| println!("{text}"))?;
     install::transfer(stage, [HOST], &image, IMAGE).await?;

@@ -18,7 +18,7 @@ const ELSEWHERE: HostId = HostId(4);
 /// Log entries between snapshots, low enough to produce a snapshot to search.
 const SNAPSHOT_INTERVAL: u32 = 20;
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     let mut tokens = Vec::new();
     for host in stage.hosts() {

@@ -42,7 +42,7 @@ impl Fault {
     }
 }
 
-pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_ready_cluster().await?;
     let leases = Guest::define(
         stage,

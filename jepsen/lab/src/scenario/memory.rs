@@ -5,22 +5,22 @@ use anyhow::{Result, ensure};
 
 const SCREEN_KIB: u64 = 16 << 10;
 /// The maximum memory overhead of an idle VMM.
-pub const MAX_OVERHEAD_MIB: f64 = 5.0;
+pub(crate) const MAX_OVERHEAD_MIB: f64 = 5.0;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct MemoryOverhead {
+pub(crate) struct MemoryOverhead {
     pub pss_kib: u64,
     pub private_kib: u64,
 }
 
 impl MemoryOverhead {
-    pub fn pss_mib(self) -> f64 {
+    pub(crate) fn pss_mib(self) -> f64 {
         self.pss_kib as f64 / 1024.0
     }
 }
 
 /// Computes the overhead from a process's smaps.
-pub fn beyond_ram(smaps: &str, ram_mib: u64) -> Result<MemoryOverhead> {
+pub(crate) fn beyond_ram(smaps: &str, ram_mib: u64) -> Result<MemoryOverhead> {
     let ram_kib = ram_mib << 10;
     let (mut sum, mut rams, mut is_ram) = (MemoryOverhead::default(), 0, false);
     for line in smaps.lines() {

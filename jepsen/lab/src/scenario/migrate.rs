@@ -30,7 +30,7 @@ const CLIENT_HOST: HostId = HostId(1);
 const HOMES: [HostId; 2] = [HostId(2), HostId(3)];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_ready_cluster().await?;
     let shape =
         GuestSpec { vcpus: stage.cpus.min(2), disks: &[DISK], address: Some(ADDRESS), agent: false, lease: true };
@@ -139,7 +139,7 @@ async fn back_and_forth(stage: &mut Stage, guest: &Guest, runs: usize, legs: &mu
 }
 
 /// Migrates the guest, waits for the result, and returns the command's output.
-pub async fn migrate_to(stage: &Stage, guest: &Guest, to: HostId) -> Result<String> {
+pub(crate) async fn migrate_to(stage: &Stage, guest: &Guest, to: HostId) -> Result<String> {
     let line = ["/usr/bin/quorate", "vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait", "--timeout=6m"];
     let output = stage.run_within(CLIENT_HOST, &line, 380).await?;
     ensure!(output.code == 0, "the migration to {to} failed: {}", output.stderr.trim());
@@ -238,12 +238,12 @@ fn time_of(line: &str) -> Result<Timestamp> {
 }
 
 /// `name=value` in a line of a log.
-pub fn value_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn value_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
     line.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// `... (seq 17)`.
-pub fn seq_of(output: &str) -> Result<u64> {
+pub(crate) fn seq_of(output: &str) -> Result<u64> {
     let seq = output.rsplit_once("(seq ").and_then(|(_, end)| end.split(')').next());
     seq.and_then(|seq| seq.parse().ok()).with_context(|| format!("{output:?} has no seq"))
 }
@@ -257,7 +257,7 @@ async fn until_pings(stage: &Stage) -> Result<()> {
 }
 
 /// Waits until a write of `host` has reached the disk.
-pub async fn writes_from(stage: &Stage, disk: &str, host: HostId) -> Result<()> {
+pub(crate) async fn writes_from(stage: &Stage, disk: &str, host: HostId) -> Result<()> {
     let since_ns = stage.now_ns();
     let what = format!("{host} writes for the guest");
     stage

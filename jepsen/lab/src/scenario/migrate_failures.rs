@@ -58,7 +58,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_ready_cluster().await?;
     let shape = GuestSpec { vcpus: 1, disks: &[DISK], address: None, agent: false, lease: true };
     let first = HostId(1);

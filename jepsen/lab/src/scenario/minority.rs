@@ -13,7 +13,7 @@ use crate::state::HostId;
 
 const PARTITION_DURATION: Duration = Duration::from_secs(60);
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     stage.form_ready_cluster().await?;
     let via = HostId(1);
     let leader = stage.leader(via).await?;

@@ -8,7 +8,7 @@
 
 mod agent;
 mod agent_access;
-pub mod benchmark;
+pub(crate) mod benchmark;
 mod clipboard;
 mod clocks;
 mod demo;
@@ -34,14 +34,14 @@ mod minority;
 mod netboot;
 mod network;
 mod numa;
-pub mod outside_guests;
+pub(crate) mod outside_guests;
 mod overcommit;
 mod passthrough;
 mod plug;
 mod portal;
 mod poweroff;
-pub mod probe;
-pub mod q35;
+pub(crate) mod probe;
+pub(crate) mod q35;
 mod readme;
 mod reboot;
 mod recover;
@@ -70,7 +70,7 @@ use crate::state::{HostId, System};
 
 /// The scenarios of `lab show`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Scenario {
+pub(crate) enum Scenario {
     /// Three hosts, a guest, and the loss of the leader.
     Demo,
     /// Run the README's first cluster on three Debian hosts with systemd, then upgrade it.
@@ -264,7 +264,7 @@ impl Scenario {
 
 /// Scenario options.
 #[derive(Debug, Clone, clap::Args)]
-pub struct ScenarioOptions {
+pub(crate) struct ScenarioOptions {
     #[arg(long, value_enum, default_value = "auto")]
     pub accel: AcceleratorChoice,
     /// CPUs per host [default: depends on the scenario].
@@ -311,7 +311,7 @@ pub struct ScenarioOptions {
 
 impl ScenarioOptions {
     /// Why none of the scenarios can run, if they lack an optional input.
-    pub fn skip_reason(&self, scenarios: &[Scenario]) -> Option<&'static str> {
+    pub(crate) fn skip_reason(&self, scenarios: &[Scenario]) -> Option<&'static str> {
         (scenarios == [Scenario::OutsideGuests] && self.guests.is_none()).then_some(outside_guests::SKIP_REASON)
     }
 
@@ -339,7 +339,7 @@ fn part_names() -> PossibleValuesParser {
 }
 
 /// Runs scenarios on a fresh lab, then shuts it down.
-pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions) -> Result<()> {
+pub(crate) async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions) -> Result<()> {
     let needs = |scenario: &Scenario| (scenario.system(), options.cpus.unwrap_or(scenario.cpus()));
     let first = scenarios.first().context("no scenario given")?;
     let (system, cpus) = needs(first);

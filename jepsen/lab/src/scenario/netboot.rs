@@ -19,7 +19,7 @@ const SERVER: &str = "mkdir -p /tmp/boot && mv /tmp/loader /tmp/boot/loader && h
     printf '%s\\n' 'start ADDRESS' 'end ADDRESS' 'interface br0' 'lease_file /tmp/leases' 'option subnet 255.255.255.0' \
     'siaddr 10.77.0.1' 'boot_file http://10.77.0.1:8080/loader' >/tmp/udhcpd.conf && udhcpd /tmp/udhcpd.conf";
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     stage.form_cluster().await?;
     stage.push(HOST, loader()?.path(), "/tmp/loader").await?;
     stage.sh(HOST, &SERVER.replace("ADDRESS", ADDRESS)).await?;

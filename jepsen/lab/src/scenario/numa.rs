@@ -11,15 +11,15 @@ use super::stage::Stage;
 use super::table::Table;
 use crate::state::HostId;
 
-pub const NODES: u32 = 2;
-pub const HOST_CPUS: u32 = 4;
+pub(crate) const NODES: u32 = 2;
+pub(crate) const HOST_CPUS: u32 = 4;
 const SOURCE: HostId = HostId(1);
 const TARGET: HostId = HostId(2);
 /// The guest's 192 MiB are 96 huge pages. Each node could hold them all, so only the policy can divide them.
 const HUGE_PAGES_PER_NODE: u32 = 96;
 const TIMEOUT: Duration = Duration::from_secs(240);
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     for host in stage.hosts() {
         let pools = "/sys/devices/system/node/node*/hugepages/hugepages-2048kB/nr_hugepages";

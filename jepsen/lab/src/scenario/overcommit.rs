@@ -14,7 +14,7 @@ use crate::state::HostId;
 
 const HOST: HostId = HostId(1);
 /// A small host with few guests, because nested, emulated guests fill memory slowly.
-pub const HOST_MEMORY_MIB: u32 = 1280;
+pub(crate) const HOST_MEMORY_MIB: u32 = 1280;
 const GUESTS: u64 = 2;
 const GUARANTEED_MIB: u64 = 128;
 const DISK: &str = "/var/lib/quorate/images/zeros.raw";
@@ -32,7 +32,7 @@ struct LoadResult {
     took: Duration,
 }
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_ready_cluster().await?;
     stage.quorate(HOST, &["cluster", "set", "Default", "--memory-overcommit", "150", "--ballooning", "true"]).await?;

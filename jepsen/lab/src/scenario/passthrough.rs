@@ -27,7 +27,7 @@ const VLAN: u16 = 20;
 const TIMEOUT: Duration = Duration::from_secs(240);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Part {
+pub(crate) enum Part {
     /// `fio --verify` on an NVMe controller (MSI-X), a file behind an AHCI controller (MSI), and INTx.
     Pci,
     /// Traffic through an igb VF, with the MAC address and the VLAN on the wire.
@@ -48,11 +48,11 @@ impl Part {
     }
 }
 
-pub fn hosts_for(selected: &[Part]) -> u8 {
+pub(crate) fn hosts_for(selected: &[Part]) -> u8 {
     if selected.is_empty() || selected.iter().any(Part::needs_ha) { 3 } else { 1 }
 }
 
-pub async fn run(stage: &mut Stage, selected: &[Part], mdev_module: Option<&Path>) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, selected: &[Part], mdev_module: Option<&Path>) -> Result<()> {
     let mut table = Table::default();
     let mut parts = if selected.is_empty() { Part::value_variants() } else { selected }.to_vec();
     if let Some(module) = mdev_module {

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const SET_UP: &str = "sh ip addr add 10.77.0.105/24 dev eth0; ip link set eth0 up; \
     echo on-the-new-disk | dd of=/dev/vdb bs=512 conv=sync,fsync; echo set up";
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let shape = GuestSpec { vcpus: stage.cpus.min(2), disks: &["shared1"], address: None, agent: false, lease: true };

@@ -18,7 +18,7 @@ use crate::state::HostId;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Prints the sign-in link. It works while the scenario runs, and fails over to another host.
-pub async fn open(stage: &Stage, via: HostId) -> Result<()> {
+pub(crate) async fn open(stage: &Stage, via: HostId) -> Result<()> {
     let link = stage.query(via, &["web"]).await?;
     let link = link["url"].as_str().context("`quorate web` prints no link")?;
     let (_, secret) = link.split_once("/#").context("the link has no secret")?;

@@ -15,7 +15,7 @@ use super::table::{Table, spread};
 use crate::control::PowerAction;
 use crate::state::HostId;
 
-pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
     let access = Access::make(stage).await?;
     stage.echo = false;

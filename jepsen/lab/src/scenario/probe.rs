@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 const SUBJECT: &str = "probe";
 
 #[derive(Debug, clap::Args)]
-pub struct ProbeOptions {
+pub(crate) struct ProbeOptions {
     /// Hosts to write through, as `https://10.77.0.1:7443`.
     #[arg(long = "server", required = true)]
     servers: Vec<String>,
@@ -45,7 +45,7 @@ pub struct ProbeOptions {
 
 /// The process: one task a host, each printing the clock at every answered commit.
 #[expect(deprecated, reason = "ring is our only cryptography backend")]
-pub async fn run(options: ProbeOptions) -> Result<()> {
+pub(crate) async fn run(options: ProbeOptions) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let pem = std::fs::read(&options.ca).context("read the CA")?;
     let token = std::fs::read_to_string(&options.token_file).context("read the token")?;
@@ -85,7 +85,7 @@ pub async fn run(options: ProbeOptions) -> Result<()> {
 
 /// A commit that was acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Commit {
+pub(crate) struct Commit {
     pub t_ns: u64,
     pub seq: u64,
     pub wrote: String,
@@ -100,21 +100,21 @@ impl Commit {
 }
 
 /// A running probe, ended when dropped.
-pub struct Probe {
+pub(crate) struct Probe {
     child: Child,
     commits: Arc<Mutex<Vec<Commit>>>,
     reader: Option<JoinHandle<()>>,
 }
 
 /// The probe's credentials.
-pub struct Access {
+pub(crate) struct Access {
     ca_file: PathBuf,
     token_file: PathBuf,
 }
 
 impl Access {
     /// Defines the subject and gets a token.
-    pub async fn make(stage: &Stage) -> Result<Access> {
+    pub(crate) async fn make(stage: &Stage) -> Result<Access> {
         let first = HostId(1);
         let define = ["vm", "create", SUBJECT, "--vcpus", "1", "--memory", "64MiB", "--kernel", KERNEL];
         stage.quorate(first, &define).await?;
@@ -122,7 +122,7 @@ impl Access {
     }
 
     /// Creates a token and fetches the CA certificate.
-    pub async fn of(stage: &Stage, first: HostId) -> Result<Access> {
+    pub(crate) async fn of(stage: &Stage, first: HostId) -> Result<Access> {
         let created = stage.query(first, &["token", "create", "--purpose", "admin", "--ttl", "3h"]).await?;
         let token = created["token"].as_str().context("no token was printed")?;
         let ca = stage.sh(first, "cat /var/lib/quorate/identity/ca.pem").await?;
@@ -141,7 +141,7 @@ impl Access {
     }
 
     /// Loads the site's history with `dwhd`, runs the queries, and prints the output.
-    pub fn query_history(&self, stage: &Stage, hosts: &[HostId], queries: &[&str]) -> Result<()> {
+    pub(crate) fn query_history(&self, stage: &Stage, hosts: &[HostId], queries: &[&str]) -> Result<()> {
         let state = LabState::load(&stage.dir)?.context("the lab is up")?;
         let program = crate::lifecycle::programs_directory()?.join("dwhd").display().to_string();
         let database = stage.dir.root().join("history.db");
@@ -162,7 +162,7 @@ impl Access {
     }
 
     /// Starts writing through all hosts.
-    pub fn probe(&self, stage: &Stage) -> Result<Probe> {
+    pub(crate) fn probe(&self, stage: &Stage) -> Result<Probe> {
         let state = LabState::load(&stage.dir)?.context("the lab is up")?;
         let program = std::env::current_exe().context("find this program")?;
         let mut command = net::inside(&state.config.netns, &program.display().to_string());
@@ -185,19 +185,19 @@ impl Access {
 }
 
 impl Probe {
-    pub async fn start(stage: &Stage) -> Result<Probe> {
+    pub(crate) async fn start(stage: &Stage) -> Result<Probe> {
         Access::make(stage).await?.probe(stage)
     }
 
     /// First commit that was answered after `t_ns`. Answers are printed as they come, so they are in order of time
     /// up to the scheduling of this machine; the smallest counts.
-    pub fn first_after(&self, t_ns: u64) -> Option<u64> {
+    pub(crate) fn first_after(&self, t_ns: u64) -> Option<u64> {
         let seen = self.commits.lock().ok()?;
         seen.iter().map(|commit| commit.t_ns).filter(|commit_ns| *commit_ns > t_ns).min()
     }
 
     /// The longest time without an answer between two moments.
-    pub fn largest_gap_ns(&self, from_ns: u64, to_ns: u64) -> u64 {
+    pub(crate) fn largest_gap_ns(&self, from_ns: u64, to_ns: u64) -> u64 {
         let mut moments = vec![from_ns, to_ns];
         if let Ok(seen) = self.commits.lock() {
             moments.extend(seen.iter().map(|commit| commit.t_ns).filter(|t_ns| (from_ns..to_ns).contains(t_ns)));
@@ -206,12 +206,12 @@ impl Probe {
         moments.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
     }
 
-    pub fn commits(&self) -> usize {
+    pub(crate) fn commits(&self) -> usize {
         self.commits.lock().map_or(0, |seen| seen.len())
     }
 
     /// Stops the probe and returns all acknowledged commits.
-    pub fn end(mut self) -> Vec<Commit> {
+    pub(crate) fn end(mut self) -> Vec<Commit> {
         let _ = self.child.kill();
         if let Some(reader) = self.reader.take() {
             let _ = reader.join();

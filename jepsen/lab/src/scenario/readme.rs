@@ -16,20 +16,25 @@ const README: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../RE
 /// The README's token placeholder.
 const TOKEN: &str = "qrt1.…";
 /// The VM whose console the README opens.
-pub const VM: &str = "web1";
+pub(crate) const VM: &str = "web1";
 /// A guest on an emulated host is slow.
-pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Three emulated hosts on two cores copy about 1 MiB/s.
-pub const MIGRATION_TIMEOUT: &str = "230s";
+pub(crate) const MIGRATION_TIMEOUT: &str = "230s";
 
 /// Types the lines of a section, in order.
-pub async fn run(stage: &Stage, section: &str) -> Result<()> {
+pub(crate) async fn run(stage: &Stage, section: &str) -> Result<()> {
     run_while(stage, section, "", |_| true).await
 }
 
 /// Types the lines of a section up to the first whose command `is_wanted` rejects. `settings` are appended
 /// to each file that a line edits.
-pub async fn run_while(stage: &Stage, section: &str, settings: &str, is_wanted: impl Fn(&str) -> bool) -> Result<()> {
+pub(crate) async fn run_while(
+    stage: &Stage,
+    section: &str,
+    settings: &str,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<()> {
     let mut token = String::new();
     let lines: Vec<Line> = lines(README, section).into_iter().take_while(|line| is_wanted(&line.command)).collect();
     ensure!(lines.len() > 2, "the README has no command lines under {section:?} any more");
@@ -56,7 +61,7 @@ pub async fn run_while(stage: &Stage, section: &str, settings: &str, is_wanted: 
 }
 
 /// Waits until a shell on the guest's console evaluates an expression.
-pub async fn wait_for_shell(stage: &Stage, via: HostId, number: u32) -> Result<()> {
+pub(crate) async fn wait_for_shell(stage: &Stage, via: HostId, number: u32) -> Result<()> {
     let command_line = format!("echo 'echo sum-{number}-$((6*7))' | timeout 20 quorate vm console {VM} --for 5s");
     let sum = format!("sum-{number}-42");
     stage

@@ -25,7 +25,7 @@ const UP_TIMEOUT: Duration = Duration::from_secs(900);
 const REBOOT_TIMEOUT: Duration = Duration::from_secs(1200);
 
 /// Lines for hostd.toml: three migrations between emulated hosts can take longer than the default of five minutes.
-pub const SLOW_SHUTDOWN: &str = "[shutdown]\nmigration_timeout_s = 800\n";
+pub(crate) const SLOW_SHUTDOWN: &str = "[shutdown]\nmigration_timeout_s = 800\n";
 
 /// What a guest is expected to do when its host shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ const GUESTS: [(&str, ExpectedOutcome); 5] = [
     ("local1", ExpectedOutcome::StartsHereAgain),
 ];
 
-pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, table: &mut Table) -> Result<()> {
+pub(crate) async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, table: &mut Table) -> Result<()> {
     stage.log_step(&format!("{host} is rebooted under five guests"));
     let images = Images::current(&stage.dir)?;
     install::transfer(stage, stage.hosts(), &images.guest_kernel, KERNEL).await?;

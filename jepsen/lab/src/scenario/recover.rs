@@ -17,7 +17,7 @@ const LOST: [HostId; 2] = [HostId(2), HostId(3)];
 const RECOVER_ARGS: [&str; 3] = ["site", "recover", "--all-other-hosts-are-off"];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_ready_cluster().await?;
     let guest = Guest::define(

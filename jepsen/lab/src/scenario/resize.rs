@@ -20,7 +20,7 @@ const DATA_DISK: &str = "shared1";
 const AT_START: &str = "vcpus=1 mib=512 data_in_dimms=no";
 const GROWN: &str = "vcpus=2 mib=1024 data_in_dimms=yes";
 
-pub async fn run(stage: &mut Stage, migrations: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, migrations: u32) -> Result<()> {
     let mut table = Table::default();
     stage.fill_shared_disk(BOOT_DISK, &image::root_disk(&stage.dir, Kind::Resize, &mut |text| println!("{text}"))?)?;
     // hostd counts the CPUs only when it starts.

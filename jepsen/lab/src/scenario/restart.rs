@@ -14,7 +14,7 @@ use crate::state::HostId;
 /// A guest must not notice a hostd restart.
 const GAP_MAX_S: f64 = 1.5;
 
-pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let mut table = Table::default();
     stage.form_ready_cluster().await?;
     let (via, runner) = (HostId(1), HostId(2));
@@ -182,7 +182,7 @@ fn same_boot(counters: &[Counter]) -> bool {
 }
 
 /// Checks R1 from the disk's writes: one boot per epoch, and boots never interleave.
-pub fn check_one_boot_per_epoch(stage: &Stage) -> Result<()> {
+pub(crate) fn check_one_boot_per_epoch(stage: &Stage) -> Result<()> {
     let writes = stage.writes("shared1")?;
     let stamps: Vec<(u64, &str)> =
         writes.iter().filter_map(|it| it.stamp()).map(|(epoch, boot, _)| (epoch, boot)).collect();

@@ -50,7 +50,7 @@ echo a shell is on the screen >/dev/console
 const CLOCK_MAY_LAG_S: i64 = 5;
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
     let guest = define(stage).await?;
     let begun_ns = stage.now_ns();

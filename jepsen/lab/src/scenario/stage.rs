@@ -41,7 +41,7 @@ const BOOT_TRIES: u32 = 3;
 const REBOOT_REQUEST_MARKERS: [&str; 2] = ["reboot: Restarting system", "sysrq:"];
 
 /// What a program in a host printed, and its exit code.
-pub struct CommandOutput {
+pub(crate) struct CommandOutput {
     pub code: i64,
     pub stdout: String,
     pub stderr: String,
@@ -49,7 +49,7 @@ pub struct CommandOutput {
 
 /// A line of a guest's console by the lab's clock.
 #[derive(Debug, Clone, Deserialize)]
-pub struct ConsoleLine {
+pub(crate) struct ConsoleLine {
     pub t_ns: u64,
     pub vm: String,
     pub line: String,
@@ -57,7 +57,7 @@ pub struct ConsoleLine {
 
 /// A write to a shared disk by the lab's clock.
 #[derive(Debug, Clone, Deserialize)]
-pub struct DiskWrite {
+pub(crate) struct DiskWrite {
     pub t_ns: u64,
     pub host: u8,
     #[serde(default)]
@@ -66,7 +66,7 @@ pub struct DiskWrite {
 
 impl DiskWrite {
     /// The guest's stamp `epoch=7 boot=1a2b3c4d n=12`, if this write is one.
-    pub fn stamp(&self) -> Option<(u64, &str, u64)> {
+    pub(crate) fn stamp(&self) -> Option<(u64, &str, u64)> {
         let fields: BTreeMap<&str, &str> =
             self.head.split_whitespace().filter_map(|word| word.split_once('=')).collect();
         Some((
@@ -77,7 +77,7 @@ impl DiskWrite {
     }
 }
 
-pub struct Stage {
+pub(crate) struct Stage {
     pub dir: LabDir,
     hosts: u8,
     /// Of each host.
@@ -94,13 +94,13 @@ pub struct Stage {
 }
 
 impl Stage {
-    pub fn record_vmm_overhead(&self, beyond_ram_mib: f64) {
+    pub(crate) fn record_vmm_overhead(&self, beyond_ram_mib: f64) {
         let most = self.beyond_ram_mib.get().map_or(beyond_ram_mib, |most| most.max(beyond_ram_mib));
         self.beyond_ram_mib.set(Some(most));
     }
 
     /// Checks the memory overhead limit. Runs after every scenario.
-    pub async fn check_vmm_overhead(&self) -> Result<()> {
+    pub(crate) async fn check_vmm_overhead(&self) -> Result<()> {
         for host in self.hosts().filter(|_| self.is_formed.get()) {
             // The scenario may have left the host powered off or paused.
             let Ok(listed) = self.query(host, &["vm", "list"]).await else { continue };
@@ -118,7 +118,7 @@ impl Stage {
     }
 
     /// Brings a fresh lab up.
-    pub async fn start(
+    pub(crate) async fn start(
         dir: &LabDir,
         hosts: u8,
         cpus: u32,
@@ -154,7 +154,7 @@ impl Stage {
     }
 
     /// Deletes all VMs before the next scenario.
-    pub async fn clear(&self) -> Result<()> {
+    pub(crate) async fn clear(&self) -> Result<()> {
         let via = HostId(1);
         let listed = self.query(via, &["vm", "list"]).await?;
         for vm in listed["items"].as_array().context("`vm list` lists nothing")? {
@@ -168,7 +168,7 @@ impl Stage {
     }
 
     /// Shuts the lab down. After a failure, first prints the end of each host's logs.
-    pub async fn finish(self, result: Result<()>, keep: bool) -> Result<()> {
+    pub(crate) async fn finish(self, result: Result<()>, keep: bool) -> Result<()> {
         if let Err(error) = &result {
             eprintln!("\nlab: the scenario failed: {error:#}");
             for host in self.hosts() {
@@ -194,15 +194,15 @@ impl Stage {
         result
     }
 
-    pub fn hosts(&self) -> impl Iterator<Item = HostId> + use<> {
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = HostId> + use<> {
         (1..=self.hosts).map(HostId)
     }
 
-    pub fn host_count(&self) -> usize {
+    pub(crate) fn host_count(&self) -> usize {
         usize::from(self.hosts)
     }
 
-    pub fn log_step(&self, text: &str) {
+    pub(crate) fn log_step(&self, text: &str) {
         println!("\n[{:6.1} s] {text}", self.started.elapsed().as_secs_f64());
     }
 
@@ -212,7 +212,7 @@ impl Stage {
 
     /// Changes a host's power state, and waits for the boot after power-on. Power-cycles a host that the emulator hangs
     /// during boot (docs/development/lab.md).
-    pub async fn power(&self, host: HostId, action: PowerAction) -> Result<()> {
+    pub(crate) async fn power(&self, host: HostId, action: PowerAction) -> Result<()> {
         if !matches!(action, PowerAction::On | PowerAction::Reset) {
             self.send(Request::Power { host, action, wait_s: None }).await?;
             return Ok(());
@@ -228,7 +228,7 @@ impl Stage {
     }
 
     /// Each host's boot ID, for [`Self::revive`].
-    pub async fn boots(&self) -> Result<BTreeMap<HostId, String>> {
+    pub(crate) async fn boots(&self) -> Result<BTreeMap<HostId, String>> {
         let mut boots = BTreeMap::new();
         for host in self.hosts() {
             boots.insert(host, self.sh(host, "cat /proc/sys/kernel/random/boot_id").await?);
@@ -238,7 +238,7 @@ impl Stage {
 
     /// Power-cycles each host that the emulator hung. Also detects hosts that crashed and rebooted since `before`,
     /// which needs hosts without a watchdog, because a triple fault prints nothing. Returns whether there were any.
-    pub async fn revive(&self, before: Option<&BTreeMap<HostId, String>>) -> Result<bool> {
+    pub(crate) async fn revive(&self, before: Option<&BTreeMap<HostId, String>>) -> Result<bool> {
         let mut revived = false;
         for host in self.hosts() {
             if let Ok(boot) = self.sh(host, "cat /proc/sys/kernel/random/boot_id").await {
@@ -260,29 +260,29 @@ impl Stage {
         Ok(revived)
     }
 
-    pub async fn link(&self, host: HostId, change: LinkChange) -> Result<()> {
+    pub(crate) async fn link(&self, host: HostId, change: LinkChange) -> Result<()> {
         self.send(Request::Net { host, change }).await?;
         Ok(())
     }
 
-    pub async fn hang_disk(&self, host: HostId, export: &str, hang: bool) -> Result<()> {
+    pub(crate) async fn hang_disk(&self, host: HostId, export: &str, hang: bool) -> Result<()> {
         self.send(Request::Disk { host, export: export.to_owned(), hang }).await?;
         Ok(())
     }
 
     /// Copies a file into a host.
-    pub async fn push(&self, host: HostId, from: &Path, to: &str) -> Result<()> {
+    pub(crate) async fn push(&self, host: HostId, from: &Path, to: &str) -> Result<()> {
         let source = from.display().to_string();
         self.send(Request::Push { host, source, destination: to.to_owned() }).await?;
         Ok(())
     }
 
     /// Runs a program in a host.
-    pub async fn run(&self, host: HostId, argv: &[&str]) -> Result<CommandOutput> {
+    pub(crate) async fn run(&self, host: HostId, argv: &[&str]) -> Result<CommandOutput> {
         self.run_within(host, argv, COMMAND_TIMEOUT_S).await
     }
 
-    pub async fn run_within(&self, host: HostId, argv: &[&str], timeout_s: u64) -> Result<CommandOutput> {
+    pub(crate) async fn run_within(&self, host: HostId, argv: &[&str], timeout_s: u64) -> Result<CommandOutput> {
         let argv: Vec<String> = argv.iter().map(|word| (*word).to_owned()).collect();
         let what = argv.join(" ");
         let response = self.send(Request::Exec { host, argv, input: String::new(), timeout_s }).await;
@@ -299,7 +299,7 @@ impl Stage {
     }
 
     /// Runs a line of shell in a host, which must succeed.
-    pub async fn sh(&self, host: HostId, line: &str) -> Result<String> {
+    pub(crate) async fn sh(&self, host: HostId, line: &str) -> Result<String> {
         let done = self.run(host, &["/bin/sh", "-c", line]).await?;
         if done.code != 0 {
             bail!("{line:?} on {host} exited with {}: {}{}", done.code, done.stdout, done.stderr);
@@ -308,7 +308,7 @@ impl Stage {
     }
 
     /// Runs `quorate` on a host and prints the command and its output. The command may fail.
-    pub async fn try_quorate(&self, host: HostId, arguments: &[&str]) -> Result<CommandOutput> {
+    pub(crate) async fn try_quorate(&self, host: HostId, arguments: &[&str]) -> Result<CommandOutput> {
         let done = self.try_quorate_quietly(host, arguments).await?;
         if self.echo {
             println!("{host}# quorate {}", shell_words(arguments));
@@ -318,13 +318,13 @@ impl Stage {
     }
 
     /// Like [`Self::try_quorate`], without printing.
-    pub async fn try_quorate_quietly(&self, host: HostId, arguments: &[&str]) -> Result<CommandOutput> {
+    pub(crate) async fn try_quorate_quietly(&self, host: HostId, arguments: &[&str]) -> Result<CommandOutput> {
         let argv: Vec<&str> = std::iter::once("/usr/bin/quorate").chain(arguments.iter().copied()).collect();
         self.run(host, &argv).await
     }
 
     /// Like [`Self::try_quorate`], but requires success and returns stdout.
-    pub async fn quorate(&self, host: HostId, arguments: &[&str]) -> Result<String> {
+    pub(crate) async fn quorate(&self, host: HostId, arguments: &[&str]) -> Result<String> {
         let mut done = self.try_quorate(host, arguments).await?;
         // A starved host can miss the leader's probe before a start, or cause an election. Both change nothing.
         let transient_errors = ["does not respond at its address", "has no leader now"];
@@ -341,7 +341,7 @@ impl Stage {
     }
 
     /// Runs `quorate -o json` quietly and parses the output.
-    pub async fn query(&self, host: HostId, arguments: &[&str]) -> Result<Value> {
+    pub(crate) async fn query(&self, host: HostId, arguments: &[&str]) -> Result<Value> {
         let argv: Vec<&str> = ["/usr/bin/quorate", "-o", "json"].into_iter().chain(arguments.iter().copied()).collect();
         let done = self.run(host, &argv).await?;
         if done.code != 0 {
@@ -351,7 +351,7 @@ impl Stage {
     }
 
     /// Polls until there is a value. Errors are retried until the deadline.
-    pub async fn until<T>(
+    pub(crate) async fn until<T>(
         &self,
         what: &str,
         limit: Duration,
@@ -379,21 +379,21 @@ impl Stage {
     }
 
     /// Waits until hostd responds on this host.
-    pub async fn wait_for_hostd(&self, host: HostId) -> Result<()> {
+    pub(crate) async fn wait_for_hostd(&self, host: HostId) -> Result<()> {
         let what = format!("hostd on {host} responds");
         self.until(&what, READY_TIMEOUT, async || self.query(host, &["status"]).await.map(Some)).await?;
         Ok(())
     }
 
     /// Gives each host its watchdog, now and at every boot.
-    pub async fn hosts_are_watched(&self) -> Result<()> {
+    pub(crate) async fn hosts_are_watched(&self) -> Result<()> {
         let start = "touch /var/lib/quorate/watched; service quorate-watchdog start; service hostd restart";
         try_join_all(self.hosts().map(|host| self.sh(host, start))).await.map(drop)
     }
 
     /// Lets the cluster of small hosts have the network `default`. Other scenarios go without it, because loading its
     /// kernel modules takes seconds.
-    pub async fn enable_network(&self) -> Result<()> {
+    pub(crate) async fn enable_network(&self) -> Result<()> {
         if self.has_network.replace(true) {
             return Ok(());
         }
@@ -407,7 +407,7 @@ impl Stage {
     }
 
     /// Forms the cluster: `init` on the first host, one token and one `join` for each other. Seconds each join took.
-    pub async fn form_cluster(&self) -> Result<Vec<f64>> {
+    pub(crate) async fn form_cluster(&self) -> Result<Vec<f64>> {
         try_join_all(self.hosts().map(|host| self.wait_for_hostd(host))).await?;
         if self.is_formed.replace(true) {
             return Ok(Vec::new());
@@ -426,7 +426,7 @@ impl Stage {
     }
 
     /// Returns the duration in seconds.
-    pub async fn join(&self, host: HostId, token: &str) -> Result<f64> {
+    pub(crate) async fn join(&self, host: HostId, token: &str) -> Result<f64> {
         let begun = Instant::now();
         let joined = self.try_quorate(host, &["join", token, "--no-wait"]).await?;
         // On a slow machine the CLI times out while the join continues.
@@ -440,13 +440,13 @@ impl Stage {
     }
 
     /// Also waits until the leader sees all hosts as up.
-    pub async fn form_ready_cluster(&self) -> Result<()> {
+    pub(crate) async fn form_ready_cluster(&self) -> Result<()> {
         self.form_cluster().await?;
         self.hosts_are_up().await
     }
 
     /// Persisted on the host's disk, where they override the image's.
-    pub async fn set_timers(&self, host: HostId, timers: [(&str, u32); 3]) -> Result<()> {
+    pub(crate) async fn set_timers(&self, host: HostId, timers: [(&str, u32); 3]) -> Result<()> {
         let edits = timers.map(|(name, ms)| format!("-e 's/^{name} = .*/{name} = {ms}/'")).join(" ");
         let file = "/etc/quorate/hostd.toml";
         let script = format!("sed -i {edits} {file} && cp {file} /var/lib/quorate/ && service hostd restart");
@@ -455,13 +455,13 @@ impl Stage {
     }
 
     /// A fresh join token, as `quorate token create` prints it on its own line.
-    pub async fn new_token(&self, host: HostId) -> Result<String> {
+    pub(crate) async fn new_token(&self, host: HostId) -> Result<String> {
         let output = self.quorate(host, &["token", "create", "--ttl", "3h"]).await?;
         let token = output.split_whitespace().find(|word| word.starts_with("qrt1."));
         token.map(str::to_owned).context("`quorate token create` printed no token")
     }
 
-    pub async fn voters_reach(&self, voters: usize) -> Result<()> {
+    pub(crate) async fn voters_reach(&self, voters: usize) -> Result<()> {
         let what = format!("{voters} hosts vote");
         self.until(&what, READY_TIMEOUT, async || {
             let status = self.query(HostId(1), &["status"]).await?;
@@ -471,7 +471,7 @@ impl Stage {
     }
 
     /// Waits until the leader sees all hosts as up.
-    pub async fn hosts_are_up(&self) -> Result<()> {
+    pub(crate) async fn hosts_are_up(&self) -> Result<()> {
         self.until("all hosts are up", READY_TIMEOUT, async || {
             let listed = self.query(HostId(1), &["host", "list"]).await?;
             let hosts = listed["items"].as_array().context("`host list` lists nothing")?;
@@ -481,7 +481,7 @@ impl Stage {
     }
 
     /// The leader according to the given host.
-    pub async fn leader(&self, via: HostId) -> Result<HostId> {
+    pub(crate) async fn leader(&self, via: HostId) -> Result<HostId> {
         self.until("there is a leader", Duration::from_secs(30), async || {
             let status = self.query(via, &["status"]).await?;
             Ok(status["member"]["leader_name"].as_str().and_then(|name| name.parse().ok()))
@@ -490,12 +490,12 @@ impl Stage {
     }
 
     /// Console lines that came from guests of `host`.
-    pub fn console(&self, host: HostId) -> Result<Vec<ConsoleLine>> {
+    pub(crate) fn console(&self, host: HostId) -> Result<Vec<ConsoleLine>> {
         read_witness(&self.dir.console_event_log(host))
     }
 
     /// Waits for a console line that holds `text`, at or after `since_ns` of the lab's clock.
-    pub async fn wait_for_console(
+    pub(crate) async fn wait_for_console(
         &self,
         host: HostId,
         text: &str,
@@ -513,29 +513,29 @@ impl Stage {
     }
 
     /// Writes an image to a shared disk. Call it before any host has read the disk.
-    pub fn fill_shared_disk(&self, export: &str, image: &Path) -> Result<()> {
+    pub(crate) fn fill_shared_disk(&self, export: &str, image: &Path) -> Result<()> {
         let files = [format!("if={}", image.display()), format!("of={}", self.dir.shared_disk(export).display())];
         run(Command::new("dd").args(["bs=1M", "conv=notrunc", "status=none"]).args(files)).map(drop)
     }
 
     /// Writes that reached a shared disk, guests' stamps with them.
-    pub fn writes(&self, export: &str) -> Result<Vec<DiskWrite>> {
+    pub(crate) fn writes(&self, export: &str) -> Result<Vec<DiskWrite>> {
         read_witness(&self.dir.disk_write_log(export))
     }
 
     /// The counter lines that a guest printed on `host` at or after `since_ns`.
-    pub fn counters(&self, host: HostId, vm: &str, since_ns: u64) -> Result<Vec<Counter>> {
+    pub(crate) fn counters(&self, host: HostId, vm: &str, since_ns: u64) -> Result<Vec<Counter>> {
         let lines = self.console(host)?;
         Ok(lines.iter().filter(|line| line.t_ns >= since_ns && line.vm == vm).filter_map(Counter::parse).collect())
     }
 
-    pub fn now_ns(&self) -> u64 {
+    pub(crate) fn now_ns(&self) -> u64 {
         clock::now_ns()
     }
 }
 
 /// Reads a witness file. A missing file is empty, and an incomplete last line is skipped.
-pub fn read_witness<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<Vec<T>> {
+pub(crate) fn read_witness<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<Vec<T>> {
     let Ok(file) = std::fs::File::open(path) else { return Ok(Vec::new()) };
     let mut records = Vec::new();
     for line in BufReader::new(file).lines() {
@@ -549,14 +549,14 @@ pub fn read_witness<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<Vec<T>> {
 
 /// A parsed `counter boot=1a2b3c4d n=12 up=13.37` line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Counter {
+pub(crate) struct Counter {
     pub t_ns: u64,
     pub boot: String,
     pub n: u64,
 }
 
 impl Counter {
-    pub fn parse(line: &ConsoleLine) -> Option<Counter> {
+    pub(crate) fn parse(line: &ConsoleLine) -> Option<Counter> {
         let rest = line.line.trim().strip_prefix("counter ")?;
         let fields: BTreeMap<&str, &str> = rest.split(' ').filter_map(|word| word.split_once('=')).collect();
         Some(Counter { t_ns: line.t_ns, boot: (*fields.get("boot")?).to_owned(), n: fields.get("n")?.parse().ok()? })
@@ -564,18 +564,18 @@ impl Counter {
 }
 
 /// The largest time between two counter lines that follow each other, in seconds, with its numbers.
-pub fn largest_gap(counters: &[Counter]) -> Option<(f64, u64, u64)> {
+pub(crate) fn largest_gap(counters: &[Counter]) -> Option<(f64, u64, u64)> {
     let gap = |pair: &[Counter]| ((pair[1].t_ns - pair[0].t_ns) as f64 / 1e9, pair[0].n, pair[1].n);
     counters.windows(2).map(gap).max_by(|a, b| a.0.total_cmp(&b.0))
 }
 
 /// The first line of an error. Lab errors append log excerpts.
-pub fn first_line(error: &anyhow::Error) -> String {
+pub(crate) fn first_line(error: &anyhow::Error) -> String {
     format!("{error:#}").lines().next().unwrap_or_default().to_owned()
 }
 
 /// SeaBIOS inserts cursor movements at points that depend on timing.
-pub fn without_control_sequences(console: &str) -> String {
+pub(crate) fn without_control_sequences(console: &str) -> String {
     let mut parts = console.split('\x1b');
     let mut text = parts.next().unwrap_or_default().to_owned();
     text.extend(parts.filter_map(|part| Some(part.split_once(|c: char| c.is_ascii_alphabetic())?.1)));

@@ -22,7 +22,7 @@ const GUEST_SIZE: &str = "64M";
 /// The host's longest retry interval, plus a margin.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(75);
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     image(stage, &mut table).await?;

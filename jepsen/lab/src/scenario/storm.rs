@@ -16,7 +16,7 @@ use crate::state::HostId;
 const QUIET_DURATION: Duration = Duration::from_secs(60);
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     stage.hosts_are_watched().await?;
     stage.form_ready_cluster().await?;
     let via = stage.leader(HostId(1)).await?;

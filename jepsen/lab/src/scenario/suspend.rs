@@ -18,7 +18,7 @@ const ELSEWHERE: HostId = HostId(3);
 const TIMEOUT: Duration = Duration::from_secs(120);
 const FILES: &str = "ls /var/lib/quorate/asleep";
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_ready_cluster().await?;
     let shape = GuestSpec { vcpus: stage.cpus.min(2), disks: &[DISK], address: None, agent: false, lease: true };

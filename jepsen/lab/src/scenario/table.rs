@@ -2,39 +2,39 @@
 
 /// Rows of (what, measured, promised); prints them aligned.
 #[derive(Default)]
-pub struct Table {
+pub(crate) struct Table {
     rows: Vec<[String; 3]>,
     missed_targets: usize,
 }
 
 impl Table {
     /// A duration that has no target.
-    pub fn seconds(&mut self, what: &str, seconds: f64) {
+    pub(crate) fn seconds(&mut self, what: &str, seconds: f64) {
         self.row(what, format!("{seconds:.2} s"), "");
     }
 
-    pub fn seconds_within(&mut self, what: &str, seconds: f64, target_s: f64) {
+    pub(crate) fn seconds_within(&mut self, what: &str, seconds: f64, target_s: f64) {
         self.row_within(what, format!("{seconds:.2} s"), seconds, target_s);
     }
 
     /// Durations of which each must meet the target.
-    pub fn spread_within(&mut self, what: &str, seconds: &mut [f64], target_s: f64) {
+    pub(crate) fn spread_within(&mut self, what: &str, seconds: &mut [f64], target_s: f64) {
         let longest_s = seconds.iter().copied().fold(0.0, f64::max);
         self.row_within(what, spread(seconds), longest_s, target_s);
     }
 
-    pub fn row_within(&mut self, what: &str, measured: String, seconds: f64, target_s: f64) {
+    pub(crate) fn row_within(&mut self, what: &str, measured: String, seconds: f64, target_s: f64) {
         let is_missed = seconds > target_s;
         self.missed_targets += usize::from(is_missed);
         self.row(what, measured, &format!("<= {target_s} s{}", if is_missed { ": MISSED" } else { "" }));
     }
 
     /// The caller must fail the scenario if `promised` does not hold.
-    pub fn row(&mut self, what: &str, measured: impl Into<String>, promised: &str) {
+    pub(crate) fn row(&mut self, what: &str, measured: impl Into<String>, promised: &str) {
         self.rows.push([what.to_owned(), measured.into(), promised.to_owned()]);
     }
 
-    pub fn print(&self) {
+    pub(crate) fn print(&self) {
         println!("\n{}", self.render());
     }
 
@@ -56,7 +56,7 @@ impl Table {
 }
 
 /// Median, largest and count of measured seconds.
-pub fn spread(seconds: &mut [f64]) -> String {
+pub(crate) fn spread(seconds: &mut [f64]) -> String {
     seconds.sort_by(f64::total_cmp);
     match (seconds.get(seconds.len() / 2), seconds.last()) {
         (Some(median), Some(largest)) => format!("median {median:.2} s, max {largest:.2} s, {} runs", seconds.len()),

@@ -42,7 +42,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of samples to boot. Each boot takes seconds.
 const BOOTS: usize = 3;
 
-pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let guest = define(stage).await?;
@@ -143,7 +143,7 @@ async fn sample_variables(stage: &Stage, guest: &Guest, runs: u32) -> Result<Vec
 }
 
 /// What a guest that starts now would find.
-pub fn image(disk: &Path) -> Result<Vec<u8>> {
+pub(crate) fn image(disk: &Path) -> Result<Vec<u8>> {
     let copy = tempfile::tempfile().context("a file for a copy")?;
     // Copy first, to get close to an atomic snapshot.
     let bytes = std::fs::read(disk).with_context(|| format!("read {}", disk.display()))?;
@@ -160,7 +160,7 @@ fn value(image: &[u8]) -> Result<Option<char>> {
 }
 
 /// The first bytes of a variable, of the newest of its versions that are valid (`AUTHENTICATED_VARIABLE_HEADER` of edk2).
-pub fn variable<'a>(image: &'a [u8], name: &str, bytes: usize) -> Option<&'a [u8]> {
+pub(crate) fn variable<'a>(image: &'a [u8], name: &str, bytes: usize) -> Option<&'a [u8]> {
     const HEADER: usize = 60;
     let name: Vec<u8> = name.encode_utf16().chain([0]).flat_map(u16::to_le_bytes).collect();
     let states = [0x3f, 0x3e];

@@ -24,7 +24,7 @@ const RETURN: u32 = 0xff0d;
 const KEY_INTERVAL: Duration = Duration::from_millis(60);
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-pub struct Viewer {
+pub(crate) struct Viewer {
     /// Ends the connection when it is dropped.
     _programs: [Child; 2],
     to_screen: ChildStdin,
@@ -35,7 +35,7 @@ pub struct Viewer {
 }
 
 /// `quorate vm vnc`, listening on a loopback port in the lab's network namespace.
-pub struct VncProxy {
+pub(crate) struct VncProxy {
     process: Child,
     pub netns: String,
     pub port: String,
@@ -46,7 +46,7 @@ pub struct VncProxy {
 
 impl VncProxy {
     /// Connects from outside the hosts, through the given host.
-    pub async fn start(stage: &Stage, via: HostId, vm: &str) -> Result<Self> {
+    pub(crate) async fn start(stage: &Stage, via: HostId, vm: &str) -> Result<Self> {
         let LabState { config, .. } = LabState::load(&stage.dir)?.context("the lab is gone")?;
         let files = stage.dir.root().join("viewer");
         std::fs::create_dir_all(&files).context("make a directory for a viewer")?;
@@ -78,7 +78,7 @@ impl VncProxy {
 }
 
 impl Viewer {
-    pub async fn open(stage: &Stage, via: HostId, vm: &str) -> Result<Viewer> {
+    pub(crate) async fn open(stage: &Stage, via: HostId, vm: &str) -> Result<Viewer> {
         let VncProxy { process: screen, netns, port, .. } = VncProxy::start(stage, via, vm).await?;
         let mut join = Command::from(net::inside(&netns, "busybox"));
         join.args(["nc", "127.0.0.1", &port]).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
@@ -113,7 +113,7 @@ impl Viewer {
     }
 
     /// Reads one update and requests the next.
-    pub async fn update(&mut self) -> Result<()> {
+    pub(crate) async fn update(&mut self) -> Result<()> {
         let [0, _, high, low] = self.read().await? else { bail!("expected a framebuffer update") };
         let mut is_resized = false;
         for _ in 0..u16::from_be_bytes([high, low]) {
@@ -142,7 +142,7 @@ impl Viewer {
     }
 
     /// Types a line, as a person does who looks at what appears.
-    pub async fn type_line(&mut self, line: &str) -> Result<()> {
+    pub(crate) async fn type_line(&mut self, line: &str) -> Result<()> {
         for key in line.chars().map(u32::from).chain([RETURN]) {
             for is_down in [1, 0] {
                 let [a, b, c, d] = key.to_be_bytes();

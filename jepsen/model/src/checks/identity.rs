@@ -10,9 +10,9 @@ use statemachine::{Event, State};
 use super::{Check, Checked};
 
 /// The generators give a guest this user for one run only.
-pub const ONE_TIME_USER: &str = "onetime";
+pub(crate) const ONE_TIME_USER: &str = "onetime";
 
-pub fn check_state(state: &State) -> Checked {
+pub(crate) fn check_state(state: &State) -> Checked {
     let mut holders = BTreeMap::new();
     for (id, vm) in state.vms.iter() {
         let macs = vm.spec.nics.iter().map(|nic| nic.mac_of(*id).to_string());
@@ -36,7 +36,7 @@ pub fn check_state(state: &State) -> Checked {
 }
 
 /// The generators never repeat a serial number or a host name, so an equal one has been copied.
-pub fn check_copies(before: &State, kind: &str, fields: &Value, events: &[Event]) -> Checked {
+pub(crate) fn check_copies(before: &State, kind: &str, fields: &Value, events: &[Event]) -> Checked {
     let created = events.iter().find_map(|event| match event {
         Event::VmDefined(it) => Some((&it.name, &it.spec)),
         Event::TemplateDefined(it) => Some((&it.definition.name, &it.definition.spec)),

@@ -1,12 +1,12 @@
 //! The properties of a whole site. They read the state directly, and not through the reference table or the permission
 //! rules, so that a gap in those does not hide itself.
 
-pub mod identity;
+pub(crate) mod identity;
 mod references;
-pub mod replay;
-pub mod round_trips;
-pub mod teardown;
-pub mod tenants;
+pub(crate) mod replay;
+pub(crate) mod round_trips;
+pub(crate) mod teardown;
+pub(crate) mod tenants;
 mod topology;
 
 use std::fmt;
@@ -18,7 +18,7 @@ use statemachine::{invariants, planner};
 use crate::world::World;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Check {
+pub(crate) enum Check {
     Setup,
     Invariants,
     References,
@@ -33,15 +33,15 @@ pub enum Check {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
+pub(crate) struct Finding {
     pub check: Check,
     pub detail: String,
 }
 
-pub type Checked = Result<(), Finding>;
+pub(crate) type Checked = Result<(), Finding>;
 
 impl Check {
-    pub fn fail<T>(self, detail: String) -> Result<T, Finding> {
+    pub(crate) fn fail<T>(self, detail: String) -> Result<T, Finding> {
         Err(Finding { check: self, detail })
     }
 }
@@ -55,7 +55,7 @@ impl fmt::Display for Finding {
 impl std::error::Error for Finding {}
 
 /// Once nothing is due, a VM that should run and does not has a cause that the alarms can report.
-pub fn check_idle(world: &World) -> Checked {
+pub(crate) fn check_idle(world: &World) -> Checked {
     let state = world.state();
     let is_rejected = |command| {
         let request = world.request(Actor::Duty(world.leader()), command);
@@ -70,7 +70,7 @@ pub fn check_idle(world: &World) -> Checked {
 }
 
 /// What must hold in every state.
-pub fn check_state(world: &World) -> Checked {
+pub(crate) fn check_state(world: &World) -> Checked {
     references::check(world)?;
     identity::check_state(world.state())?;
     topology::check(world.state())?;

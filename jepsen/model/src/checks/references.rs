@@ -9,7 +9,7 @@ use statemachine::storage::{DiskOwner, disks_of};
 use super::{Check, Checked};
 use crate::world::World;
 
-pub fn check(world: &World) -> Checked {
+pub(crate) fn check(world: &World) -> Checked {
     definitions(world)?;
     storage(world)?;
     networks(world.state())?;

@@ -6,7 +6,7 @@ use statemachine::{Fold, codec};
 use super::{Check, Checked};
 use crate::world::World;
 
-pub fn check(world: &World) -> Checked {
+pub(crate) fn check(world: &World) -> Checked {
     let mut follower = Fold::default();
     for batch in &world.log {
         follower.apply_sealed(batch).or_else(|why| Check::Replay.fail(why.to_string()))?;

@@ -12,9 +12,9 @@ use crate::generators::{Draw, candidate};
 use crate::kinds::{merged, with_defaults};
 use crate::world::World;
 
-pub type Scenario = fn(&mut RoundTrip<'_>) -> Result<(), Abort>;
+pub(crate) type Scenario = fn(&mut RoundTrip<'_>) -> Result<(), Abort>;
 
-pub const ALL: [(&str, Scenario); 7] = [
+pub(crate) const ALL: [(&str, Scenario); 7] = [
     ("RoundTrip.Preview", preview),
     ("RoundTrip.Snapshot", snapshot),
     ("RoundTrip.Backup", backup),
@@ -24,7 +24,7 @@ pub const ALL: [(&str, Scenario); 7] = [
     ("RoundTrip.PowerSaving", power_saving),
 ];
 
-pub enum Abort {
+pub(crate) enum Abort {
     /// The site cannot start this round trip, for example because a domain is in maintenance.
     NotApplicable,
     Failed(Finding),
@@ -40,14 +40,14 @@ fn given<T>(value: Option<T>) -> Result<T, Abort> {
     value.ok_or(Abort::NotApplicable)
 }
 
-pub struct RoundTrip<'a> {
+pub(crate) struct RoundTrip<'a> {
     name: &'a str,
     world: World,
     draw: &'a Draw<'a>,
     vm: VmId,
 }
 
-pub fn run(world: &World, name: &str, scenario: Scenario, seed: u64) -> Checked {
+pub(crate) fn run(world: &World, name: &str, scenario: Scenario, seed: u64) -> Checked {
     let draw = Draw::new(world, name, Actor::Root(world.leader()), seed);
     // The leader resets or deletes these VMs by itself.
     let state = world.state();

@@ -25,7 +25,7 @@ macro_rules! for_entries {
 }
 
 /// Brings back all hosts and domains, and waits for the work in progress.
-pub fn repair(world: &mut World) -> Checked {
+pub(crate) fn repair(world: &mut World) -> Checked {
     let state = world.state().clone();
     for (host, _) in state.hosts.iter().filter(|(_, it)| it.liveness != Liveness::Alive) {
         let _ = world.submit_as(Actor::Duty(world.leader()), "HostRecover", json!({"host": host}))?;
@@ -57,7 +57,7 @@ fn has_host(state: &State, domain: &statemachine::storage::Domain) -> bool {
     hosts.any(|id| domain.place.only_host().is_none_or(|only| only == id))
 }
 
-pub fn check(world: &mut World) -> Checked {
+pub(crate) fn check(world: &mut World) -> Checked {
     repair(world)?;
     let state = world.state();
     let jobs = state.jobs.values().map(|it| format!("{it:?}"));

@@ -11,12 +11,12 @@ use super::{Check, Checked};
 
 /// A user with a role on a project or a cluster.
 #[derive(Clone, Copy)]
-pub struct Tenant {
+pub(crate) struct Tenant {
     pub project: ProjectId,
 }
 
 impl Tenant {
-    pub fn of(state: &State, actor: &Actor) -> Option<Tenant> {
+    pub(crate) fn of(state: &State, actor: &Actor) -> Option<Tenant> {
         let Actor::User { name, .. } = actor else { return None };
         state.roles.iter().filter(|(key, _)| key.0.account() == name).find_map(|(key, _)| match key.1 {
             Scope::Project(project) => Some(Tenant { project }),
@@ -25,11 +25,11 @@ impl Tenant {
         })
     }
 
-    pub fn owns_vm(self, state: &State, vm: VmId) -> bool {
+    pub(crate) fn owns_vm(self, state: &State, vm: VmId) -> bool {
         state.owner_of(&OwnedObject::Vm(vm)) == Some(self.project)
     }
 
-    pub fn owns_disk(self, state: &State, disk: DiskId) -> bool {
+    pub(crate) fn owns_disk(self, state: &State, disk: DiskId) -> bool {
         state.owner_of(&OwnedObject::Disk(disk)) == Some(self.project)
     }
 
@@ -44,7 +44,7 @@ impl Tenant {
     }
 }
 
-pub fn named_objects(state: &State) -> Vec<(&String, OwnedObject)> {
+pub(crate) fn named_objects(state: &State) -> Vec<(&String, OwnedObject)> {
     let mut all: Vec<_> = state.vms.iter().map(|(id, it)| (&it.name, OwnedObject::Vm(*id))).collect();
     all.extend(state.disks.iter().map(|(id, it)| (&it.name, OwnedObject::Disk(*id))));
     all.extend(state.templates.values().map(|it| (&it.name, OwnedObject::template(&it.name))));
@@ -61,7 +61,7 @@ fn mentions(text: &str, word: &str) -> bool {
     text.split(|it: char| !it.is_alphanumeric() && it != '-').any(|it| it == word)
 }
 
-pub fn check_rejection(state: &State, actor: &Actor, fields: &Value, rejection: &Rejection) -> Checked {
+pub(crate) fn check_rejection(state: &State, actor: &Actor, fields: &Value, rejection: &Rejection) -> Checked {
     let Some(tenant) = Tenant::of(state, actor) else { return Ok(()) };
     let message = rejection.to_string();
     for (name, object) in named_objects(state).into_iter().filter(|(name, _)| message.contains(*name)) {
@@ -72,7 +72,7 @@ pub fn check_rejection(state: &State, actor: &Actor, fields: &Value, rejection: 
     Ok(())
 }
 
-pub fn check_effects(before: &State, after: &State, actor: &Actor, fields: &Value) -> Checked {
+pub(crate) fn check_effects(before: &State, after: &State, actor: &Actor, fields: &Value) -> Checked {
     let Some(tenant) = Tenant::of(before, actor) else { return Ok(()) };
     let (command, existing) = (fields.to_string(), objects(before));
     // A backup records the ids that its disks had, and they may have a new owner.

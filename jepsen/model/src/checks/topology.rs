@@ -6,7 +6,7 @@ use statemachine::project::OwnedObject;
 
 use super::{Check, Checked};
 
-pub fn check(state: &State) -> Checked {
+pub(crate) fn check(state: &State) -> Checked {
     let owner = |name: &str| state.owner_of(&OwnedObject::network(name));
     let router = |network: &Network| state.overlay_options.get(&network.vni).and_then(|it| it.router.as_ref());
     for (name, network) in state.networks.iter() {

@@ -106,7 +106,7 @@ generators! { draw;
 }
 
 /// The fields of `RepositoryAdd`.
-pub fn repository(name: &str) -> Value {
+pub(crate) fn repository(name: &str) -> Value {
     json!({"name": name, "definition": {
         "location": {"directory": {"path": format!("/backup/{name}")}}, "key": "sealed",
         "key_confirmed": true, "maintenance": false, "site_backup": true,

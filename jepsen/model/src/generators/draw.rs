@@ -17,7 +17,7 @@ use crate::random::Random;
 use crate::world::World;
 use crate::{background, kinds};
 
-pub struct Draw<'a> {
+pub(crate) struct Draw<'a> {
     pub world: &'a World,
     pub state: &'a State,
     /// Limits the choices to this tenant's objects. Some draws of a tenant have no limit, to test the permissions.
@@ -36,27 +36,27 @@ impl Deref for Draw<'_> {
 }
 
 impl<'a> Draw<'a> {
-    pub fn new(world: &'a World, kind: &'a str, actor: Actor, seed: u64) -> Draw<'a> {
+    pub(crate) fn new(world: &'a World, kind: &'a str, actor: Actor, seed: u64) -> Draw<'a> {
         let (state, random) = (world.state(), Random::new(seed));
         Draw { world, state, tenant: Tenant::of(state, &actor), kind, actor: RefCell::new(actor), random }
     }
 
-    pub fn actor(&self) -> Actor {
+    pub(crate) fn actor(&self) -> Actor {
         self.actor.borrow().clone()
     }
 
-    pub fn send_as(&self, actor: Actor) {
+    pub(crate) fn send_as(&self, actor: Actor) {
         self.actor.replace(actor);
     }
 
     /// Makes `host` the sender, and returns the id of its report.
-    pub fn report(&self, host: HostId) -> Option<ReportId> {
+    pub(crate) fn report(&self, host: HostId) -> Option<ReportId> {
         self.send_as(Actor::Host(host));
         background::report_id(self.state, host, 0)
     }
 
     /// One of the background commands of this kind, ahead of the others that are due.
-    pub fn due(&self) -> Option<Value> {
+    pub(crate) fn due(&self) -> Option<Value> {
         let due = background::due(self.world).into_iter().map(|it| (kinds::split(&it.command), it.actor));
         let ((_, fields), actor) = self.pick(due.filter(|((kind, _), _)| kind == self.kind))?;
         self.send_as(actor);
@@ -64,92 +64,92 @@ impl<'a> Draw<'a> {
     }
 
     /// The tenant whose objects the next choice is limited to.
-    pub fn owner(&self) -> Option<Tenant> {
+    pub(crate) fn owner(&self) -> Option<Tenant> {
         self.tenant.filter(|_| !self.one_in(5))
     }
 
-    pub fn key<K: Ord + Clone + Serialize, V: MapValue>(&self, map: &'a DigestMap<K, V>) -> Option<&'a K> {
+    pub(crate) fn key<K: Ord + Clone + Serialize, V: MapValue>(&self, map: &'a DigestMap<K, V>) -> Option<&'a K> {
         self.pick(map.iter().map(|(key, _)| key))
     }
 
-    pub fn name_in<V: MapValue>(&self, map: &'a DigestMap<String, V>) -> Option<&'a String> {
+    pub(crate) fn name_in<V: MapValue>(&self, map: &'a DigestMap<String, V>) -> Option<&'a String> {
         self.pick_named(map.iter().map(|(name, _)| (name, name)))
     }
 
-    pub fn new_or_existing<V: MapValue>(&self, prefix: &str, map: &'a DigestMap<String, V>) -> String {
+    pub(crate) fn new_or_existing<V: MapValue>(&self, prefix: &str, map: &'a DigestMap<String, V>) -> String {
         self.maybe(self.name_in(map).cloned()).flatten().unwrap_or(self.name(prefix))
     }
 
-    pub fn vm_where(&self, wanted: impl Fn(VmId, &Vm) -> bool) -> Option<VmId> {
+    pub(crate) fn vm_where(&self, wanted: impl Fn(VmId, &Vm) -> bool) -> Option<VmId> {
         let owner = self.owner();
         let vms = self.state.vms.iter().filter(|(id, _)| owner.is_none_or(|it| it.owns_vm(self.state, **id)));
         self.pick_named(vms.filter(|(id, vm)| wanted(**id, vm)).map(|(id, vm)| (&vm.name, *id)))
     }
 
-    pub fn vm(&self) -> Option<VmId> {
+    pub(crate) fn vm(&self) -> Option<VmId> {
         self.vm_where(|_, _| true)
     }
 
-    pub fn guest(&self) -> Option<(VmId, Permit)> {
+    pub(crate) fn guest(&self) -> Option<(VmId, Permit)> {
         let vm = self.vm_where(|_, vm| vm.permit.is_some())?;
         Some((vm, self.state.vms.get(&vm)?.permit?))
     }
 
-    pub fn nic(&self) -> Option<(VmId, &'a String)> {
+    pub(crate) fn nic(&self) -> Option<(VmId, &'a String)> {
         let vm = self.vm_where(|_, vm| !vm.spec.nics.is_empty())?;
         Some((vm, &self.pick(&self.state.vms.get(&vm)?.spec.nics)?.id))
     }
 
-    pub fn snapshot(&self) -> Option<(VmId, SnapshotId)> {
+    pub(crate) fn snapshot(&self) -> Option<(VmId, SnapshotId)> {
         let vm = self.vm_where(|id, _| !self.state.snapshots_of(id).is_empty())?;
         self.pick_named(self.state.snapshots_of(vm).into_iter().map(|(id, it)| (&it.name, (vm, id))))
     }
 
-    pub fn disk_where(&self, wanted: impl Fn(DiskId, &StoredDisk) -> bool) -> Option<DiskId> {
+    pub(crate) fn disk_where(&self, wanted: impl Fn(DiskId, &StoredDisk) -> bool) -> Option<DiskId> {
         let owner = self.owner();
         let disks = self.state.disks.iter().filter(|(id, _)| owner.is_none_or(|it| it.owns_disk(self.state, **id)));
         self.pick_named(disks.filter(|(id, it)| wanted(**id, it)).map(|(id, it)| (&it.name, *id)))
     }
 
-    pub fn disk(&self) -> Option<DiskId> {
+    pub(crate) fn disk(&self) -> Option<DiskId> {
         self.disk_where(|_, _| true)
     }
 
-    pub fn template(&self) -> Option<TemplateId> {
+    pub(crate) fn template(&self) -> Option<TemplateId> {
         self.pick_named(self.state.templates.iter().map(|(id, it)| (&it.name, *id)))
     }
 
-    pub fn domain_where(&self, wanted: impl Fn(&Domain) -> bool) -> Option<DomainId> {
+    pub(crate) fn domain_where(&self, wanted: impl Fn(&Domain) -> bool) -> Option<DomainId> {
         self.pick_named(self.state.domains.iter().filter(|(_, it)| wanted(it)).map(|(id, it)| (&it.name, *id)))
     }
 
-    pub fn domain(&self) -> Option<DomainId> {
+    pub(crate) fn domain(&self) -> Option<DomainId> {
         self.domain_where(|_| true)
     }
 
-    pub fn host_where(&self, wanted: impl Fn(HostId, &Host) -> bool) -> Option<HostId> {
+    pub(crate) fn host_where(&self, wanted: impl Fn(HostId, &Host) -> bool) -> Option<HostId> {
         self.pick_named(self.state.hosts.iter().filter(|(id, it)| wanted(**id, it)).map(|(id, it)| (&it.name, *id)))
     }
 
-    pub fn host(&self) -> Option<HostId> {
+    pub(crate) fn host(&self) -> Option<HostId> {
         self.host_where(|_, _| true)
     }
 
-    pub fn cluster(&self) -> Option<ClusterId> {
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.pick_named(self.state.clusters.iter().map(|(id, it)| (&it.name, *id)))
     }
 
-    pub fn data_center(&self) -> Option<DataCenterId> {
+    pub(crate) fn data_center(&self) -> Option<DataCenterId> {
         self.pick_named(self.state.data_centers.iter().map(|(id, it)| (&it.name, *id)))
     }
 
     /// An overlay network, or sometimes a physical one.
-    pub fn network(&self) -> Option<&'a String> {
+    pub(crate) fn network(&self) -> Option<&'a String> {
         let (overlay, physical) = (self.name_in(&self.state.networks), self.name_in(&self.state.physical_networks));
         if self.one_in(5) { physical } else { overlay }
     }
 
-    pub fn repository(&self) -> Option<&'a String> {
+    pub(crate) fn repository(&self) -> Option<&'a String> {
         self.name_in(&self.state.repositories)
     }
 }

@@ -131,7 +131,7 @@ generators! { draw;
     }};
 }
 
-pub fn candidate(random: &Random, number: u64) -> Value {
+pub(crate) fn candidate(random: &Random, number: u64) -> Value {
     json!({
         "name": format!("host{number}"), "address": format!("192.0.2.{number}:7443"), "public_key": random.secret(),
         "facts": {

@@ -16,15 +16,15 @@ mod vms;
 use serde_json::Value;
 use statemachine::command::{Actor, Request, TrafficCommand};
 
-pub use self::backups::repository;
-pub use self::draw::Draw;
-pub use self::hosts::candidate;
+pub(crate) use self::backups::repository;
+pub(crate) use self::draw::Draw;
+pub(crate) use self::hosts::candidate;
 use crate::kinds;
 use crate::world::World;
 
 /// Who usually submits a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Sender {
+pub(crate) enum Sender {
     /// Any user. The command is safe on real hosts.
     Tenant,
     /// A site administrator. The command is safe on real hosts.
@@ -36,7 +36,7 @@ pub enum Sender {
     System,
 }
 
-pub struct Generator {
+pub(crate) struct Generator {
     pub kind: &'static str,
     pub sender: Sender,
     /// The relative frequency. It is high for commands that apply only to short-lived states.
@@ -62,7 +62,7 @@ macro_rules! generators {
 }
 use generators;
 
-pub const AREAS: &[&[Generator]] = &[
+pub(crate) const AREAS: &[&[Generator]] = &[
     vms::GENERATORS,
     storage::GENERATORS,
     networks::GENERATORS,
@@ -76,20 +76,20 @@ pub const AREAS: &[&[Generator]] = &[
     vm_imports::GENERATORS,
 ];
 
-pub fn all() -> impl Iterator<Item = &'static Generator> {
+pub(crate) fn all() -> impl Iterator<Item = &'static Generator> {
     AREAS.iter().copied().flatten()
 }
 
-pub fn find(kind: &str) -> Option<&'static Generator> {
+pub(crate) fn find(kind: &str) -> Option<&'static Generator> {
     all().find(|it| it.kind == kind)
 }
 
 impl Generator {
-    pub fn is_safe_on_real_hosts(&self) -> bool {
+    pub(crate) fn is_safe_on_real_hosts(&self) -> bool {
         matches!(self.sender, Sender::Tenant | Sender::Admin)
     }
 
-    pub fn generate(&self, world: &World, user: &str, seed: u64) -> Option<Request> {
+    pub(crate) fn generate(&self, world: &World, user: &str, seed: u64) -> Option<Request> {
         let actor = if self.sender == Sender::System { Actor::Duty(world.leader()) } else { world.actor(user)? };
         let draw = Draw::new(world, self.kind, actor, seed);
         let mut command = kinds::build(self.kind, (self.fields)(&draw)?);

@@ -21,7 +21,7 @@ const TAGGED: &str = "Tagged";
 /// The variant index to take, by the Rust type name of the enum.
 type Choices = BTreeMap<&'static str, usize>;
 
-pub struct Sample<T> {
+pub(crate) struct Sample<T> {
     /// `Enum::Variant`: the variant that this value was generated for.
     pub name: String,
     pub value: T,
@@ -31,7 +31,7 @@ pub struct Sample<T> {
 
 /// Remembers the enums already sampled, so that one shared by several root types is enumerated once.
 #[derive(Default)]
-pub struct Explorer {
+pub(crate) struct Explorer {
     enums: BTreeSet<&'static str>,
     /// One line per struct and per variant: its position and its field names in order.
     pub layout: BTreeSet<String>,
@@ -39,7 +39,7 @@ pub struct Explorer {
 
 impl Explorer {
     /// One value for each variant of each enum that `T` can contain, at any depth.
-    pub fn samples<T: DeserializeOwned>(&mut self) -> Vec<Sample<T>> {
+    pub(crate) fn samples<T: DeserializeOwned>(&mut self) -> Vec<Sample<T>> {
         let mut samples = Vec::new();
         // The first, unnamed run only discovers the outermost enums.
         let mut pending = vec![(None, Choices::new())];
@@ -69,7 +69,7 @@ impl Explorer {
 
 /// One value for each place in `T` where a variant that is not in `released` can occur, with the variants that lead to
 /// it. The other enums take released variants, so that one addition cannot provide the feature level for another.
-pub fn unreleased_samples<T: DeserializeOwned>(released: &BTreeSet<String>) -> Vec<(Vec<String>, T)> {
+pub(crate) fn unreleased_samples<T: DeserializeOwned>(released: &BTreeSet<String>) -> Vec<(Vec<String>, T)> {
     let released = Rc::new(released.clone());
     let mut samples = Vec::new();
     let mut pending = vec![(Vec::<String>::new(), None, Choices::new())];

@@ -16,14 +16,14 @@ use super::site::{
 };
 use crate::world::users::account;
 
-pub struct Generator {
+pub(crate) struct Generator {
     random: blake3::OutputReader,
     /// Makes names unique, and each resize larger than the last.
     commands: u64,
 }
 
 impl Generator {
-    pub fn new(seed: u64) -> Generator {
+    pub(crate) fn new(seed: u64) -> Generator {
         Generator { random: blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof(), commands: 0 }
     }
 
@@ -33,7 +33,7 @@ impl Generator {
         u32::from_le_bytes(bytes) as usize % end
     }
 
-    pub fn one_in(&mut self, count: usize) -> bool {
+    pub(crate) fn one_in(&mut self, count: usize) -> bool {
         self.below(count) == 0
     }
 
@@ -69,7 +69,7 @@ impl Generator {
     }
 
     /// What root does between the user's commands. It never moves data between clusters.
-    pub fn admin_command(&mut self, state: &State) -> Command {
+    pub(crate) fn admin_command(&mut self, state: &State) -> Command {
         let vm = self.vm(state);
         match self.below(6) {
             0 | 1 => change(vm, self.restricted_change()),
@@ -80,7 +80,7 @@ impl Generator {
     }
 
     /// A command that names a storage domain or a template.
-    pub fn storage_command(&mut self, state: &State) -> Command {
+    pub(crate) fn storage_command(&mut self, state: &State) -> Command {
         let name = self.name();
         let domain = self.pick(state.domains.iter().map(|(id, _)| *id));
         let disk = self.pick(state.disks.iter().map(|(id, _)| *id));
@@ -116,7 +116,7 @@ impl Generator {
         }
     }
 
-    pub fn user_command(&mut self, state: &State) -> Command {
+    pub(crate) fn user_command(&mut self, state: &State) -> Command {
         let (vm, name) = (self.vm(state), self.name());
         let disk = self.pick(state.disks.iter().map(|(id, _)| *id));
         let template = self.pick(state.templates.iter().map(|(id, _)| *id));

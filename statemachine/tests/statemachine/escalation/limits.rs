@@ -13,7 +13,7 @@ use crate::world::users::account;
 type Checked = Result<(), String>;
 
 /// For the user `ann`, who was granted one role.
-pub struct Limits {
+pub(crate) struct Limits {
     role: UserRole,
     scope: Scope,
     /// The pool VMs that she has taken, until they are returned.
@@ -41,16 +41,16 @@ fn disks_in(state: &State, cluster: ClusterId) -> BTreeSet<DiskId> {
 }
 
 impl Limits {
-    pub fn new(role: UserRole, scope: Scope, state: &State) -> Limits {
+    pub(crate) fn new(role: UserRole, scope: Scope, state: &State) -> Limits {
         Limits { role, scope, held: BTreeSet::new(), cloned: BTreeSet::new(), default_disks: disks_in(state, DEFAULT) }
     }
 
-    pub fn forget_returned(&mut self, state: &State) {
+    pub(crate) fn forget_returned(&mut self, state: &State) {
         self.held.retain(|vm| state.pool_members.get(vm).is_some_and(|member| member.taken));
     }
 
     /// `taken` is the VM that the command took from the pool.
-    pub fn check(&mut self, before: &State, after: &State, taken: Option<VmId>) -> Checked {
+    pub(crate) fn check(&mut self, before: &State, after: &State, taken: Option<VmId>) -> Checked {
         if let Some(vm) = taken {
             let covers_pool = matches!(self.scope, Scope::Site | Scope::Cluster(DEFAULT) | Scope::Pool(_));
             require(covers_pool && self.role >= UserRole::Operator, "pool", "a VM was taken without a role")?;

@@ -6,7 +6,7 @@
 mod generator;
 mod limits;
 mod regressions;
-pub mod site;
+pub(crate) mod site;
 mod storage;
 
 use std::collections::BTreeSet;

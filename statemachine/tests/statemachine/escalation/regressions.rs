@@ -12,7 +12,7 @@ use super::site::{
 use crate::world::users::account;
 
 #[track_caller]
-pub fn assert_needs(site: &mut Site, user: &Actor, command: Command, needed: &str) {
+pub(crate) fn assert_needs(site: &mut Site, user: &Actor, command: Command, needed: &str) {
     match site.submit(user, command) {
         Err(Rejection::Forbidden { why, .. }) => assert_eq!(why, format!("it needs the role {needed}")),
         other => panic!("expected a rejection that requires {needed}, got {other:?}"),

@@ -17,85 +17,85 @@ use uuid::Uuid;
 use crate::cluster::Cluster;
 use crate::world::users::account;
 
-pub const DEFAULT: ClusterId = ClusterId(1);
-pub const OTHER: ClusterId = ClusterId(9);
+pub(crate) const DEFAULT: ClusterId = ClusterId(1);
+pub(crate) const OTHER: ClusterId = ClusterId(9);
 /// Only disks with data of the other cluster have this size. Copies keep it, so it marks that data wherever it goes.
-pub const SECRET_BYTES: u64 = GIB;
+pub(crate) const SECRET_BYTES: u64 = GIB;
 /// Only the disks of the template `spare` and of its source have this size at the start.
-pub const SPARE_BYTES: u64 = 3 * MIB;
-pub const NAS: DomainId = DomainId(Uuid::from_u128(1));
-pub const SAN: DomainId = DomainId(Uuid::from_u128(3));
+pub(crate) const SPARE_BYTES: u64 = 3 * MIB;
+pub(crate) const NAS: DomainId = DomainId(Uuid::from_u128(1));
+pub(crate) const SAN: DomainId = DomainId(Uuid::from_u128(3));
 
-pub struct Site {
+pub(crate) struct Site {
     pub cluster: Cluster,
 }
 
-pub fn new_disk(name: &str, bytes: u64, from: DiskOrigin) -> Command {
+pub(crate) fn new_disk(name: &str, bytes: u64, from: DiskOrigin) -> Command {
     let bytes = (from == DiskOrigin::Blank).then_some(bytes);
     let disk = NewDisk { name: name.to_owned(), bytes, with_vm: true, ..NewDisk::default() };
     StorageCommand::DiskCreate { disk, from }.into()
 }
 
-pub fn blank_disk(name: &str, bytes: u64, domain: DomainId) -> Command {
+pub(crate) fn blank_disk(name: &str, bytes: u64, domain: DomainId) -> Command {
     let disk = NewDisk { name: name.to_owned(), bytes: Some(bytes), domain: Some(domain), ..NewDisk::default() };
     StorageCommand::DiskCreate { disk, from: DiskOrigin::Blank }.into()
 }
 
-pub fn set_phase(domain: DomainId, phase: DomainPhase) -> Command {
+pub(crate) fn set_phase(domain: DomainId, phase: DomainPhase) -> Command {
     StorageCommand::DomainChange { domain, change: DomainChange { phase: Some(phase), ..DomainChange::default() } }
         .into()
 }
 
-pub fn define(name: &str, cluster: ClusterId, disk: &str) -> Command {
+pub(crate) fn define(name: &str, cluster: ClusterId, disk: &str) -> Command {
     let spec = VmSpec { disks: vec![Disk::raw("root", &format!("disk:{disk}"))], ..Cluster::spec(1, 64) };
     Command::VmDefine { name: name.to_owned(), cluster: Some(cluster), spec, run_strategy: RunStrategy::Manual }
 }
 
-pub fn define_diskless(name: &str, cluster: ClusterId) -> Command {
+pub(crate) fn define_diskless(name: &str, cluster: ClusterId) -> Command {
     let spec = VmSpec { disks: Vec::new(), ..Cluster::spec(1, 64) };
     Command::VmDefine { name: name.to_owned(), cluster: Some(cluster), spec, run_strategy: RunStrategy::Manual }
 }
 
-pub fn change(vm: VmId, spec: VmSpecChange) -> Command {
+pub(crate) fn change(vm: VmId, spec: VmSpecChange) -> Command {
     Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } }
 }
 
-pub fn plug(disk: &str, read_only: bool) -> VmSpecChange {
+pub(crate) fn plug(disk: &str, read_only: bool) -> VmSpecChange {
     let disks = vec![Disk { read_only, ..Disk::raw("extra", &format!("disk:{disk}")) }];
     VmSpecChange { plug: Devices { disks, ..Devices::default() }, ..VmSpecChange::default() }
 }
 
-pub fn unplug() -> VmSpecChange {
+pub(crate) fn unplug() -> VmSpecChange {
     VmSpecChange { unplug: vec!["extra".to_owned()], ..VmSpecChange::default() }
 }
 
-pub fn set_ha(highly_available: bool) -> VmSpecChange {
+pub(crate) fn set_ha(highly_available: bool) -> VmSpecChange {
     VmSpecChange { highly_available: Some(highly_available), ..VmSpecChange::default() }
 }
 
-pub fn snapshot(vm: VmId, name: &str) -> Command {
+pub(crate) fn snapshot(vm: VmId, name: &str) -> Command {
     StorageCommand::SnapshotCreate { vm, name: Some(name.to_owned()), note: String::new(), memory: false }.into()
 }
 
-pub fn restore(site: &Site, vm: &str, name: &str) -> Command {
+pub(crate) fn restore(site: &Site, vm: &str, name: &str) -> Command {
     let vm = site.cluster.vm(vm);
     let snapshots = site.cluster.fold.state.snapshots_of(vm);
     let snapshot = snapshots.iter().find(|(_, snapshot)| snapshot.name == name).expect("the snapshot exists").0;
     StorageCommand::SnapshotRestore { vm, snapshot, preview: false, memory: false }.into()
 }
 
-pub fn clone_vm(name: &str, from: CloneSource, change: VmSpecChange) -> Command {
+pub(crate) fn clone_vm(name: &str, from: CloneSource, change: VmSpecChange) -> Command {
     StorageCommand::VmClone { name: name.to_owned(), from, full: false, domain: None, change: Box::new(change) }.into()
 }
 
-pub fn take() -> Command {
+pub(crate) fn take() -> Command {
     StorageCommand::PoolTake { name: "lab".to_owned() }.into()
 }
 
 impl Site {
     /// The default cluster has `web`, `db` and the stateless pool `lab` of two VMs. `web` has the snapshots `ha`, in which
     /// it is highly available, and `plain`. The other cluster has `payroll`, from which the disk `archive` was detached.
-    pub fn new() -> Site {
+    pub(crate) fn new() -> Site {
         let mut site = Site { cluster: Cluster::of(3) };
         assert_eq!(crate::inventory_rules::create_cluster(&mut site.cluster, "Other"), OTHER);
         let host = site.cluster.host(1);
@@ -127,7 +127,7 @@ impl Site {
 
     /// Adds two versions of the template `spare`, the template `secret` with the other cluster's data, and the domain
     /// `san`. It holds the unattached disk `scratch`, and the disk of the other cluster's VM `ledger`.
-    pub fn with_storage() -> Site {
+    pub(crate) fn with_storage() -> Site {
         let mut site = Site::new();
         site.set_up(new_disk("seed", SPARE_BYTES, DiskOrigin::Blank));
         site.set_up(define("seed", DEFAULT, "seed"));
@@ -144,19 +144,19 @@ impl Site {
         site
     }
 
-    pub fn add_domain(&mut self, domain: DomainId, name: &str) {
+    pub(crate) fn add_domain(&mut self, domain: DomainId, name: &str) {
         let place = DomainPlace::Shared { path: format!("/srv/{name}") };
         let add = StorageCommand::DomainAdd { domain, name: name.to_owned(), place, secret: None, generation: 1 };
         self.cluster.root(add.into()).expect("a new domain");
         self.set_up(StorageCommand::DomainStock { domain, items: Vec::new() }.into());
     }
 
-    pub fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         self.cluster.fold.state.clone()
     }
 
     /// Creates a local user with one role, and returns them as the actor of their token.
-    pub fn user(&mut self, name: &str, role: UserRole, scope: Scope) -> Actor {
+    pub(crate) fn user(&mut self, name: &str, role: UserRole, scope: Scope) -> Actor {
         let (user, secret_hash) = (account(name), Fingerprint::of(name.as_bytes()).0);
         let change = UserChange { password: Some(Sealed::default()), ..UserChange::default() };
         for command in [
@@ -170,16 +170,16 @@ impl Site {
     }
 
     #[track_caller]
-    pub fn set_up(&mut self, command: Command) {
+    pub(crate) fn set_up(&mut self, command: Command) {
         self.root(command).expect("a valid command of root");
     }
 
-    pub fn root(&mut self, command: Command) -> Result<Answer, Rejection> {
+    pub(crate) fn root(&mut self, command: Command) -> Result<Answer, Rejection> {
         self.submit(&Actor::Root(HostId(1)), command)
     }
 
     /// Submits a command, and runs all resulting work to completion.
-    pub fn submit(&mut self, actor: &Actor, command: Command) -> Result<Answer, Rejection> {
+    pub(crate) fn submit(&mut self, actor: &Actor, command: Command) -> Result<Answer, Rejection> {
         let result = self.cluster.submit(actor.clone(), HostId(1), command)?;
         for _ in 0..100 {
             let before = self.cluster.fold.head.seq;
@@ -194,7 +194,7 @@ impl Site {
     }
 
     /// Runs leader tasks and guests, and leaves the jobs that they create unfinished.
-    pub fn run_without_jobs(&mut self) {
+    pub(crate) fn run_without_jobs(&mut self) {
         for _ in 0..10 {
             self.run_duties();
             self.run_guests();

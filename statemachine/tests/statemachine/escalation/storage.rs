@@ -9,7 +9,7 @@ use super::regressions::assert_needs;
 use super::site::{NAS, SAN, Site, blank_disk, clone_vm, set_phase};
 use crate::world::users::account;
 
-pub fn spare() -> Scope {
+pub(crate) fn spare() -> Scope {
     Scope::Template(TemplateKey::of("spare"))
 }
 
@@ -23,7 +23,7 @@ fn template(site: &Site, name: &str) -> TemplateId {
 }
 
 /// One command of each kind that a role on `san` or `spare` permits, so that every run attempts them.
-pub fn permitted_commands(site: &Site) -> Vec<Command> {
+pub(crate) fn permitted_commands(site: &Site) -> Vec<Command> {
     let (scratch, template) = (disk(site, "scratch"), template(site, "spare"));
     vec![
         blank_disk("first", MIB, SAN),

@@ -12,7 +12,7 @@ use crate::network_rules::assert_rejected;
 use crate::world::host_devices::*;
 
 /// Gives the first two hosts the sample hardware, and creates all sample mappings on both.
-pub fn add_devices(site: &mut Cluster) {
+pub(crate) fn add_devices(site: &mut Cluster) {
     let hosts = [site.host(0), site.host(1)];
     hosts.into_iter().for_each(|host| report(site, host, |_| {}).unwrap());
     for (name, selector) in mappings() {

@@ -14,7 +14,7 @@ use crate::world;
 
 const TICK: Duration = Duration::from_secs(60);
 
-pub struct Site {
+pub(crate) struct Site {
     pub cluster: Cluster,
     pub hosts: Vec<HostId>,
     pub voters: Vec<HostId>,
@@ -33,7 +33,7 @@ pub struct Site {
 
 impl Site {
     /// Each host has 2048 MiB and a verified fence device. The first three are the voters and the history hosts.
-    pub fn of(count: u16, reserve: u16) -> Site {
+    pub(crate) fn of(count: u16, reserve: u16) -> Site {
         let mut cluster = Cluster::of(count);
         let hosts: Vec<HostId> = (0..usize::from(count)).map(|index| cluster.host(index)).collect();
         for &host in &hosts {
@@ -60,39 +60,39 @@ impl Site {
         site
     }
 
-    pub fn state(&self) -> &State {
+    pub(crate) fn state(&self) -> &State {
         &self.cluster.fold.state
     }
 
-    pub fn cluster_id(&self) -> ClusterId {
+    pub(crate) fn cluster_id(&self) -> ClusterId {
         *self.state().clusters.iter().next().expect("the default cluster").0
     }
 
-    pub fn set_policy(&mut self, policy: PolicyName) {
+    pub(crate) fn set_policy(&mut self, policy: PolicyName) {
         let change = ClusterSchedulingChange { policy: Some(policy), ..Default::default() };
         let command = Command::ClusterSchedule { cluster: self.cluster_id(), change };
         self.cluster.root(command).expect("a valid policy");
     }
 
-    pub fn set(&mut self, power_off_idle_hosts: Option<bool>, hosts_in_reserve: Option<u16>) {
+    pub(crate) fn set(&mut self, power_off_idle_hosts: Option<bool>, hosts_in_reserve: Option<u16>) {
         let command = PowerSavingCommand::Set { cluster: self.cluster_id(), power_off_idle_hosts, hosts_in_reserve };
         self.cluster.root(command.into()).expect("valid settings");
     }
 
-    pub fn define(&mut self, name: &str, memory_mib: u64, is_ha: bool) {
+    pub(crate) fn define(&mut self, name: &str, memory_mib: u64, is_ha: bool) {
         let plain = Cluster::define(name, 1, memory_mib, RunStrategy::Manual);
         self.cluster.root(if is_ha { Cluster::define_ha(name, 1, memory_mib) } else { plain }).expect("a new name");
     }
 
     /// Starts a VM that takes most of the host with this index.
-    pub fn fill(&mut self, index: usize, is_ha: bool) {
+    pub(crate) fn fill(&mut self, index: usize, is_ha: bool) {
         let name = format!("vm{index}");
         self.define(&name, 1500, is_ha);
         let start = Command::VmStart { vm: self.cluster.vm(&name), host: Some(self.hosts[index]) };
         self.cluster.root(start).expect("the host is empty");
     }
 
-    pub fn stop(&mut self, name: &str) {
+    pub(crate) fn stop(&mut self, name: &str) {
         let vm = self.cluster.vm(name);
         self.cluster.root(Command::VmStop { vm, mode: StopMode::PowerOff }).expect("a VM can always be stopped");
         if self.state().vms.get(&vm).is_some_and(|it| it.permit.is_some()) {
@@ -101,18 +101,18 @@ impl Site {
     }
 
     /// The host loses power, and an operator confirms that.
-    pub fn crash(&mut self, host: HostId) {
+    pub(crate) fn crash(&mut self, host: HostId) {
         self.unpowered.insert(host);
         self.cluster.duty(Command::HostLost { host }).expect("a known host");
         self.cluster.root(Command::HostConfirmOff { host }).expect("it is unreachable");
     }
 
     /// The indices of the machines without power.
-    pub fn off(&self) -> Vec<usize> {
+    pub(crate) fn off(&self) -> Vec<usize> {
         (0..self.hosts.len()).filter(|index| self.unpowered.contains(&self.hosts[*index])).collect()
     }
 
-    pub fn wake_reasons(&self) -> Vec<WakeReason> {
+    pub(crate) fn wake_reasons(&self) -> Vec<WakeReason> {
         let reason = |(command, _): &(PowerSavingCommand, State)| match command {
             PowerSavingCommand::PowerOn { reason, .. } => Some(*reason),
             _ => None,
@@ -120,7 +120,7 @@ impl Site {
         self.accepted.iter().filter_map(reason).collect()
     }
 
-    pub fn run_minutes(&mut self, minutes: usize) {
+    pub(crate) fn run_minutes(&mut self, minutes: usize) {
         for _ in 0..minutes {
             self.follow_power();
             self.execute_orders();

@@ -15,7 +15,7 @@ use super::Checked;
 use super::site::{NAS, SAN, Site, add_domain, new_disk};
 use crate::cluster::Cluster;
 
-pub fn sample_events() -> [Event; 3] {
+pub(crate) fn sample_events() -> [Event; 3] {
     [
         DomainEncryptionChanged { domain: SAN, name: "san".to_owned(), by_default: true }.into(),
         DomainKeyDefined { domain: SAN, name: "san".to_owned(), definition: key('a') }.into(),
@@ -23,7 +23,7 @@ pub fn sample_events() -> [Event; 3] {
     ]
 }
 
-pub fn key_copy_events(host: statemachine::HostId) -> [Event; 2] {
+pub(crate) fn key_copy_events(host: statemachine::HostId) -> [Event; 2] {
     [
         HostSealingKeysStored { host }.into(),
         DomainKeyConfirmed { domain: SAN, name: "san".to_owned(), fingerprint: key('a').fingerprint }.into(),
@@ -35,7 +35,7 @@ fn key(digit: char) -> DomainKey {
 }
 
 /// No task that has begun copies or merges an encrypted volume into a plain one, or puts a plain overlay on it.
-pub fn check_tasks(site: &Site) -> Checked {
+pub(crate) fn check_tasks(site: &Site) -> Checked {
     use statemachine::storage::{Source, Task};
     let state = site.state();
     for task in state.attempts.values().flat_map(|attempt| &attempt.tasks) {

@@ -7,7 +7,7 @@ use statemachine::State;
 use statemachine::storage::{Source, Task, VolumeId};
 
 /// The blocks that are not zero.
-pub type Content = BTreeMap<u8, u64>;
+pub(crate) type Content = BTreeMap<u8, u64>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
@@ -24,7 +24,7 @@ struct Image {
 }
 
 #[derive(Debug, Default)]
-pub struct Medium(BTreeMap<Place, Image>);
+pub(crate) struct Medium(BTreeMap<Place, Image>);
 
 /// The location of a volume according to `state`. Each host uses its own state, however stale.
 fn place(state: &State, id: VolumeId) -> Option<Place> {
@@ -32,7 +32,7 @@ fn place(state: &State, id: VolumeId) -> Option<Place> {
 }
 
 impl Medium {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -40,7 +40,7 @@ impl Medium {
         self.0.get(&place(state, id)?)
     }
 
-    pub fn read(&self, state: &State, top: VolumeId) -> Option<Content> {
+    pub(crate) fn read(&self, state: &State, top: VolumeId) -> Option<Content> {
         let mut content = Content::new();
         for (id, _) in state.chain(top)?.into_iter().rev() {
             content.extend(&self.image(state, id)?.blocks);
@@ -49,12 +49,12 @@ impl Medium {
     }
 
     /// The VMM opens a backing chain only if its headers match the log.
-    pub fn opens(&self, state: &State, top: VolumeId) -> bool {
+    pub(crate) fn opens(&self, state: &State, top: VolumeId) -> bool {
         let chain = state.chain(top).unwrap_or_default();
         chain.iter().all(|(id, volume)| self.image(state, *id).is_some_and(|image| image.parent == volume.parent))
     }
 
-    pub fn write(&mut self, state: &State, id: VolumeId, blocks: &Content) -> Option<()> {
+    pub(crate) fn write(&mut self, state: &State, id: VolumeId, blocks: &Content) -> Option<()> {
         self.0.get_mut(&place(state, id)?).map(|image| image.blocks.extend(blocks))
     }
 
@@ -64,7 +64,7 @@ impl Medium {
     }
 
     /// Executes a task. `None` if a volume that it needs does not exist.
-    pub fn work(&mut self, state: &State, task: &Task) -> Option<()> {
+    pub(crate) fn work(&mut self, state: &State, task: &Task) -> Option<()> {
         match *task {
             Task::Fill { volume, source: Source::Copy(from) } => self.make(state, volume, self.read(state, from)?),
             Task::Fill { volume, source: Source::Layer(from) } => {

@@ -5,7 +5,7 @@
 //! expects. `QUORATE_SEEDS` sets the number of runs.
 
 mod ceph;
-pub mod encryption;
+pub(crate) mod encryption;
 mod image_sources;
 mod luns;
 mod medium;
@@ -14,7 +14,7 @@ mod moves;
 mod oracle;
 mod overwrite;
 mod recovery;
-pub mod reservations;
+pub(crate) mod reservations;
 mod resize;
 mod rules;
 mod site;

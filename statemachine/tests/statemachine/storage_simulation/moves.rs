@@ -33,12 +33,12 @@ impl Rng {
 }
 
 /// Runs the simulation for `seed`, and returns the names of its events.
-pub fn run(seed: u64) -> Checked<Vec<&'static str>> {
+pub(crate) fn run(seed: u64) -> Checked<Vec<&'static str>> {
     run_moves(seed, one_move)
 }
 
 /// Like [`run`], with the operations of [`disk_operation`] too.
-pub fn run_with_disk_operations(seed: u64) -> Checked<Vec<&'static str>> {
+pub(crate) fn run_with_disk_operations(seed: u64) -> Checked<Vec<&'static str>> {
     run_moves(seed, |site, rng, number| match rng.below(16) {
         0 => site.user(disk_operation(site, rng, number)?).ok().map(drop),
         _ => one_move(site, rng, number),
@@ -46,7 +46,7 @@ pub fn run_with_disk_operations(seed: u64) -> Checked<Vec<&'static str>> {
 }
 
 /// Like [`run`], while the domains switch between encrypting new disks and not.
-pub fn run_with_encryption(seed: u64) -> Checked<Vec<&'static str>> {
+pub(crate) fn run_with_encryption(seed: u64) -> Checked<Vec<&'static str>> {
     run_moves(seed, |site, rng, number| match rng.below(40) {
         0 => {
             let (domain, by_default) = (rng.key(site.state().domains.iter())?, rng.toss());

@@ -12,7 +12,7 @@ use super::Checked;
 use super::medium::{Content, Medium};
 
 #[derive(Default)]
-pub struct Oracle {
+pub(crate) struct Oracle {
     pub disks: BTreeMap<DiskId, Content>,
     snapshots: BTreeMap<SnapshotId, Content>,
     /// Pending copies. Each must equal its source at some moment after it was ordered.
@@ -20,12 +20,12 @@ pub struct Oracle {
     jobs: BTreeSet<JobId>,
 }
 
-pub fn disk_of(spec: &VmSpec) -> DiskId {
+pub(crate) fn disk_of(spec: &VmSpec) -> DiskId {
     disks_of(spec).next().expect("one disk")
 }
 
 impl Oracle {
-    pub fn wrote(&mut self, disk: DiskId, blocks: &Content) {
+    pub(crate) fn wrote(&mut self, disk: DiskId, blocks: &Content) {
         self.disks.entry(disk).or_default().extend(blocks);
         for (_, moments) in self.unmade.values_mut().filter(|(original, _)| *original == Some(disk)) {
             moments.push(self.disks[&disk].clone());
@@ -48,7 +48,7 @@ impl Oracle {
         Some((Some(disk), vec![self.disks[&disk].clone()]))
     }
 
-    pub fn observe(&mut self, state: &State, medium: &Medium, command: &Command, event: &Event) -> Checked {
+    pub(crate) fn observe(&mut self, state: &State, medium: &Medium, command: &Command, event: &Event) -> Checked {
         match event {
             Event::DiskDefined(e) if !self.disks.contains_key(&e.disk) => match e.definition.top {
                 None => {
@@ -85,7 +85,7 @@ impl Oracle {
         Ok(())
     }
 
-    pub fn check(&self, state: &State, medium: &Medium) -> Checked {
+    pub(crate) fn check(&self, state: &State, medium: &Medium) -> Checked {
         let disks = state.disks.iter().filter_map(|(id, disk)| Some((&disk.name, *id, disk.top?, &self.disks[id])));
         let snapshots = state.snapshots.iter().flat_map(|((_, id), snapshot)| {
             snapshot.volumes.iter().map(|(disk, volume)| (&snapshot.name, *disk, *volume, &self.snapshots[id]))

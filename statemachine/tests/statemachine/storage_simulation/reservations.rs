@@ -15,7 +15,7 @@ use statemachine::{Epoch, Event, HostId, Seq, reasons};
 use super::site::{NAS, SAN, Site, new_disk};
 use crate::cluster::Cluster;
 
-pub fn sample_events(host: HostId) -> [Event; 4] {
+pub(crate) fn sample_events(host: HostId) -> [Event; 4] {
     let (domain, name) = (SAN, || "san".to_owned());
     [
         DomainReservationsChanged { domain, name: name(), is_enabled: true }.into(),

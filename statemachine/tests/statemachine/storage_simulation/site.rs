@@ -16,10 +16,10 @@ use super::medium::Medium;
 use super::oracle::{Oracle, disk_of};
 use crate::cluster::Cluster;
 
-pub const NAS: DomainId = DomainId(Uuid::from_u128(1));
-pub const SAN: DomainId = DomainId(Uuid::from_u128(2));
+pub(crate) const NAS: DomainId = DomainId(Uuid::from_u128(1));
+pub(crate) const SAN: DomainId = DomainId(Uuid::from_u128(2));
 
-pub struct Worker {
+pub(crate) struct Worker {
     pub host: HostId,
     /// The state at the time that the worker claimed its step.
     knows: State,
@@ -27,13 +27,13 @@ pub struct Worker {
     guest: Option<(VmId, Permit)>,
 }
 
-pub struct Guest {
+pub(crate) struct Guest {
     pub permit: Permit,
     /// The state with which the guest opened its disk. `None` while the disk is closed.
     opened: Option<State>,
 }
 
-pub struct Site {
+pub(crate) struct Site {
     pub cluster: Cluster,
     pub medium: Medium,
     pub oracle: Oracle,
@@ -45,7 +45,7 @@ pub struct Site {
 }
 
 /// Adds a domain, up to but not including the import of its contents.
-pub fn add_domain(cluster: &mut Cluster, domain: DomainId) {
+pub(crate) fn add_domain(cluster: &mut Cluster, domain: DomainId) {
     let luns = vec!["/dev/lun".to_owned()];
     let (name, place) = match domain {
         NAS => ("nas", DomainPlace::Shared { path: "/srv/nas".to_owned() }),
@@ -60,7 +60,7 @@ pub fn add_domain(cluster: &mut Cluster, domain: DomainId) {
     }
 }
 
-pub fn new_disk(name: &str, domain: DomainId, bytes: u64) -> StorageCommand {
+pub(crate) fn new_disk(name: &str, domain: DomainId, bytes: u64) -> StorageCommand {
     let disk = NewDisk {
         name: name.to_owned(),
         domain: Some(domain),
@@ -77,7 +77,7 @@ fn disk_in_place(state: &State, token: Seq) -> Option<DiskId> {
 
 impl Site {
     /// With the VM web on the directory, and db on the LUN.
-    pub fn new() -> Site {
+    pub(crate) fn new() -> Site {
         let (medium, oracle, workers, guests, stopped, events) = Default::default();
         let mut site =
             Site { cluster: Cluster::of(3), medium, oracle, workers, guests, stopped, events, fault: Ok(()) };
@@ -94,11 +94,11 @@ impl Site {
         site
     }
 
-    pub fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         self.cluster.fold.state.clone()
     }
 
-    pub fn submit(&mut self, actor: Actor, origin: HostId, command: Command) -> Checked<Seq> {
+    pub(crate) fn submit(&mut self, actor: Actor, origin: HostId, command: Command) -> Checked<Seq> {
         let request = self.cluster.request(actor, origin, command);
         self.cluster.clock_ms += 1;
         match self.cluster.fold.decide(&request, self.cluster.clock_ms) {
@@ -120,26 +120,26 @@ impl Site {
         }
     }
 
-    pub fn user(&mut self, command: impl Into<Command>) -> Checked<Seq> {
+    pub(crate) fn user(&mut self, command: impl Into<Command>) -> Checked<Seq> {
         self.submit(Actor::Root(HostId(1)), HostId(1), command.into())
     }
 
     /// Submits a command that must be accepted, and runs all resulting work.
     #[track_caller]
-    pub fn ok(&mut self, command: impl Into<Command>) {
+    pub(crate) fn ok(&mut self, command: impl Into<Command>) {
         self.user(command).and_then(|_| self.settle()).unwrap();
     }
 
-    pub fn leader_task(&mut self, command: Command) {
+    pub(crate) fn leader_task(&mut self, command: Command) {
         let _ = self.submit(Actor::Duty(HostId(1)), HostId(1), command);
     }
 
-    pub fn report(&mut self, host: HostId, report: StorageReport) -> Checked<Seq> {
+    pub(crate) fn report(&mut self, host: HostId, report: StorageReport) -> Checked<Seq> {
         self.submit(Actor::Host(host), host, StorageCommand::Report { host, report }.into())
     }
 
     /// Runs the leader tasks, and starts the guests that have a permit.
-    pub fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         let state = self.state();
         let due =
             planner::due(&state, HostId(1)).into_iter().chain(background_tasks::due(&state, self.cluster.clock_ms));
@@ -154,7 +154,7 @@ impl Site {
         }
     }
 
-    pub fn write(&mut self, vm: VmId, block: u8, value: u64) -> Option<()> {
+    pub(crate) fn write(&mut self, vm: VmId, block: u8, value: u64) -> Option<()> {
         let opened = self.guests.get(&vm)?.opened.as_ref()?;
         let (disk, blocks) = (disk_of(&opened.vms.get(&vm)?.spec), [(block, value)].into());
         self.oracle.wrote(disk, &blocks);
@@ -162,7 +162,7 @@ impl Site {
     }
 
     /// Claims the job's next step for `host`. Only one worker at a time holds a guest's disks.
-    pub fn take(&mut self, host: HostId, job: JobId) -> Option<Seq> {
+    pub(crate) fn take(&mut self, host: HostId, job: JobId) -> Option<Seq> {
         let state = self.state();
         let guest = state.jobs.get(&job)?.vm.and_then(|vm| Some((vm, state.vms.get(&vm)?.permit?)));
         if self.stopped.contains(&host) || guest.is_some() && self.workers.values().any(|it| it.guest == guest) {
@@ -175,7 +175,7 @@ impl Site {
     }
 
     /// Runs the attempt's next task, or sends its final report.
-    pub fn work(&mut self, token: Seq, guest_is_fast: bool) {
+    pub(crate) fn work(&mut self, token: Seq, guest_is_fast: bool) {
         let Some(worker) = self.workers.get_mut(&token).filter(|it| !self.stopped.contains(&it.host)) else { return };
         let guest = worker.guest.and_then(|(vm, permit)| self.guests.get_mut(&vm).filter(|it| it.permit == permit));
         let outcome = match (worker.tasks.pop_front(), guest) {
@@ -197,7 +197,7 @@ impl Site {
         self.end(token, outcome);
     }
 
-    pub fn end(&mut self, token: Seq, outcome: Outcome) {
+    pub(crate) fn end(&mut self, token: Seq, outcome: Outcome) {
         let worker = self.workers.remove(&token).expect("at work");
         let before = self.state();
         self.report(worker.host, StorageReport::Ended { token, outcome }).expect("a final report is always accepted");
@@ -214,7 +214,7 @@ impl Site {
     }
 
     /// Runs leader tasks and jobs until nothing is left to do.
-    pub fn settle(&mut self) -> Checked {
+    pub(crate) fn settle(&mut self) -> Checked {
         for _ in 0..1000 {
             let before = self.cluster.fold.head.seq;
             self.tick();
@@ -232,7 +232,7 @@ impl Site {
         Err(format!("the site never becomes idle: {:?}", self.state().jobs.values().collect::<Vec<_>>()))
     }
 
-    pub fn check(&self) -> Checked {
+    pub(crate) fn check(&self) -> Checked {
         self.fault.clone()?;
         super::encryption::check_tasks(self)?;
         for (vm, opened) in self.guests.iter().filter_map(|(vm, guest)| Some((vm, guest.opened.as_ref()?))) {

@@ -40,7 +40,7 @@ fn chain(site: &Site, disk: DiskId) -> Vec<VolumeId> {
     site.state().chain_of_disk(disk).unwrap().iter().map(|(id, _)| *id).collect()
 }
 
-pub fn from_snapshot(
+pub(crate) fn from_snapshot(
     name: &str,
     (vm, snapshot): (VmId, SnapshotId),
     disk: DiskId,

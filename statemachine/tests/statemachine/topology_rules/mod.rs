@@ -19,7 +19,7 @@ use statemachine::{HostId, Rejection, State, invariants};
 use crate::cluster::Cluster;
 use crate::network_rules::{assert_rejected, nic, settings};
 
-pub fn router(name: Option<&str>) -> OverlayOptionsChange {
+pub(crate) fn router(name: Option<&str>) -> OverlayOptionsChange {
     OverlayOptionsChange { router: Some(name.map(str::to_owned)), ..Default::default() }
 }
 
@@ -29,12 +29,12 @@ fn outbound(first: u8, last: u8) -> OverlayOptionsChange {
     OverlayOptionsChange { outbound_addresses: Some(Some(range)), ..Default::default() }
 }
 
-pub fn create_overlay(name: &str, subnet: &str, router_name: Option<&str>) -> Command {
+pub(crate) fn create_overlay(name: &str, subnet: &str, router_name: Option<&str>) -> Command {
     TrafficCommand::OverlayCreate { name: name.to_owned(), settings: settings(subnet), options: router(router_name) }
         .into()
 }
 
-pub fn set_options(name: &str, options: OverlayOptionsChange) -> Command {
+pub(crate) fn set_options(name: &str, options: OverlayOptionsChange) -> Command {
     TrafficCommand::OverlayChange { name: name.to_owned(), settings: Default::default(), options }.into()
 }
 
@@ -42,20 +42,20 @@ fn set_settings(name: &str, settings: NetworkSettings) -> Command {
     Command::NetworkChange { name: name.to_owned(), settings }
 }
 
-pub fn remove_network(name: &str) -> Command {
+pub(crate) fn remove_network(name: &str) -> Command {
     Command::NetworkRemove { name: name.to_owned() }
 }
 
-pub fn assign_networks(names: &[&str], project: Option<ProjectId>) -> Command {
+pub(crate) fn assign_networks(names: &[&str], project: Option<ProjectId>) -> Command {
     ProjectCommand::Assign { objects: names.iter().map(|name| OwnedObject::network(name)).collect(), project }.into()
 }
 
 /// It has the MTU of [`settings`], so that a running NIC can move between the two kinds.
-pub fn create_layer2(name: &str) -> Command {
+pub(crate) fn create_layer2(name: &str) -> Command {
     TrafficCommand::Layer2Create { name: name.to_owned(), mtu: 1390, encrypted: false }.into()
 }
 
-pub fn set_profile(network: &str, name: &str, address_filter: bool, isolated: bool) -> Command {
+pub(crate) fn set_profile(network: &str, name: &str, address_filter: bool, isolated: bool) -> Command {
     let settings = ProfileSettings { filter: Some(NicFilter::Mac), trunk: None };
     let options = ProfileOptionsChange { address_filter: Some(address_filter), isolated: Some(isolated) };
     TrafficCommand::ProfileSet { network: network.to_owned(), name: name.to_owned(), settings, options }.into()
@@ -66,13 +66,13 @@ fn with_profile(network: &str, profile: &str) -> Nic {
 }
 
 /// For the NIC `net0`. Spaces separate the ranges.
-pub fn set_addresses(vm: VmId, ranges: &str) -> Command {
+pub(crate) fn set_addresses(vm: VmId, ranges: &str) -> Command {
     let ranges = ranges.split_whitespace().map(|range| range.parse().unwrap()).collect();
     TrafficCommand::NicAddressesSet { vm, nic: "net0".to_owned(), ranges }.into()
 }
 
 /// Gives a NIC the network, the profile and the fixed address of `to`, whose id it has.
-pub fn move_nic(vm: VmId, to: Nic) -> Command {
+pub(crate) fn move_nic(vm: VmId, to: Nic) -> Command {
     let Nic { id, network, profile, ip, .. } = to;
     let to = NicDestination { network, profile: Some(profile).filter(|it| !it.is_empty()), ip };
     TrafficCommand::NicMove { vm, nic: id, to }.into()
@@ -87,14 +87,19 @@ fn further_addresses(state: &State, vm: VmId) -> String {
 
 impl Cluster {
     /// It may use the default cluster and these networks of the site.
-    pub fn create_project(&mut self, name: &str, networks: &[&str]) -> ProjectId {
+    pub(crate) fn create_project(&mut self, name: &str, networks: &[&str]) -> ProjectId {
         let networks = Some(networks.iter().map(|name| (*name).to_owned()).collect());
         let change = ProjectChange { clusters: Some([ClusterId(1)].into()), networks, ..Default::default() };
         self.root(ProjectCommand::Create { name: name.to_owned(), change }.into()).unwrap();
         self.fold.state.project_by_name(name).unwrap()
     }
 
-    pub fn create_vm_in(&mut self, project: Option<ProjectId>, name: &str, nics: Vec<Nic>) -> Result<(), Rejection> {
+    pub(crate) fn create_vm_in(
+        &mut self,
+        project: Option<ProjectId>,
+        name: &str,
+        nics: Vec<Nic>,
+    ) -> Result<(), Rejection> {
         let command = Cluster::definition(name, VmSpec { nics, ..Cluster::spec(1, 64) }, RunStrategy::Manual);
         self.root(project.into_iter().fold(command, Command::in_project)).map(drop)
     }

@@ -11,7 +11,7 @@ use statemachine::ids::{DiskId, HostId, Seq, SiteId, VmId, VolumeId};
 use statemachine::state::{RunStrategy, Sealed};
 use statemachine::storage::{Allocation, BackupSource, DiskContent};
 
-pub fn repository(path: &str) -> Repository {
+pub(crate) fn repository(path: &str) -> Repository {
     Repository {
         location: RepositoryLocation::Directory { path: path.to_owned() },
         key: Sealed(vec![1]),
@@ -22,7 +22,7 @@ pub fn repository(path: &str) -> Repository {
     }
 }
 
-pub fn schedule(timing: BackupTiming) -> BackupSchedule {
+pub(crate) fn schedule(timing: BackupTiming) -> BackupSchedule {
     BackupSchedule {
         repository: "vault".to_owned(),
         all: true,
@@ -38,17 +38,17 @@ pub fn schedule(timing: BackupTiming) -> BackupSchedule {
     }
 }
 
-pub fn copying_from(source: &str) -> RepositorySettings {
+pub(crate) fn copying_from(source: &str) -> RepositorySettings {
     let keep = BackupRetention { last: 2, ..BackupRetention::default() };
     let copy = Some(CopyJob { source: source.to_owned(), keep, zone: "UTC".to_owned() });
     RepositorySettings { copy, ..RepositorySettings::default() }
 }
 
-pub fn stored(number: u64) -> StoredBackup {
+pub(crate) fn stored(number: u64) -> StoredBackup {
     StoredBackup { id: format!("{number:064x}"), read_bytes: 2, added_bytes: 1, full_read_reason: None }
 }
 
-pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
+pub(crate) fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
     let (name, task) = (|| "vault".to_owned(), Seq(1));
     let saved = SavedVm {
         cluster: name(),
@@ -115,7 +115,7 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
     ]
 }
 
-pub fn events(vm: VmId) -> Vec<Event> {
+pub(crate) fn events(vm: VmId) -> Vec<Event> {
     let (name, task) = (|| "vault".to_owned(), Seq(7));
     let work = BackupWork::Backup { vm, vm_name: "web".to_owned(), schedule: Some("nightly".to_owned()) };
     let definition = BackupTask { repository: name(), work, ordered_ms: 9, phase: BackupPhase::Waiting };

@@ -10,12 +10,12 @@ use statemachine::state::{
 
 use super::ModelAction;
 
-pub enum SentBy {
+pub(crate) enum SentBy {
     User(Command),
     Host(Command),
 }
 
-pub fn step(state: &State, step: &ModelAction, vm: VmId, epoch: Epoch, report: ReportId) -> SentBy {
+pub(crate) fn step(state: &State, step: &ModelAction, vm: VmId, epoch: Epoch, report: ReportId) -> SentBy {
     let ModelAction { action, a, b, .. } = *step;
     let change = |spec| SentBy::User(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
     let resizable = state.vms.get(&vm).and_then(|vm| vm.granted_spec.as_ref()).filter(|it| it.machine.is_version_3());
@@ -76,7 +76,7 @@ pub fn step(state: &State, step: &ModelAction, vm: VmId, epoch: Epoch, report: R
 }
 
 /// The maximum exceeds the memory of a host.
-pub fn resizable(spec: VmSpec) -> VmSpec {
+pub(crate) fn resizable(spec: VmSpec) -> VmSpec {
     VmSpec { machine: MachineType::QBios3, kernel: String::new(), cmdline: String::new(), max_memory_mib: 4096, ..spec }
 }
 

@@ -12,15 +12,15 @@ use statemachine::state::*;
 
 use super::ModelAction;
 
-pub const GPU: &str = "0000:01:00.0";
+pub(crate) const GPU: &str = "0000:01:00.0";
 /// In the IOMMU group of [`GPU`].
-pub const AUDIO: &str = "0000:01:00.1";
+pub(crate) const AUDIO: &str = "0000:01:00.1";
 /// The host's uplink, with two VFs.
-pub const PF: &str = "0000:03:00.0";
-pub const XHCI: &str = "0000:04:00.0";
-pub const STICK: HardwareId = HardwareId { vendor: 0x0781, product: 0x5583 };
+pub(crate) const PF: &str = "0000:03:00.0";
+pub(crate) const XHCI: &str = "0000:04:00.0";
+pub(crate) const STICK: HardwareId = HardwareId { vendor: 0x0781, product: 0x5583 };
 
-pub fn hardware() -> HostDevices {
+pub(crate) fn hardware() -> HostDevices {
     let function = |address: &str, group| HostPciDevice {
         address: address.to_owned(),
         hardware_id: HardwareId { vendor: 0x8086, product: 1 },
@@ -59,7 +59,7 @@ pub fn hardware() -> HostDevices {
     }
 }
 
-pub fn mappings() -> [(&'static str, DeviceSelector); 9] {
+pub(crate) fn mappings() -> [(&'static str, DeviceSelector); 9] {
     let mdev = |name: &str| DeviceSelector::Mdev { parent: GPU.to_owned(), mdev_type: name.to_owned() };
     [
         ("gpu", DeviceSelector::Pci(GPU.to_owned())),
@@ -75,7 +75,7 @@ pub fn mappings() -> [(&'static str, DeviceSelector); 9] {
 }
 
 /// Has one device of each mapping, with the mapping's name as its ID.
-pub fn spec(mappings: &[&str]) -> VmSpec {
+pub(crate) fn spec(mappings: &[&str]) -> VmSpec {
     let requests =
         mappings.iter().map(|it| HostDeviceRequest { id: it.to_string(), mapping: it.to_string(), slot: None });
     let (usb_devices, pci_devices) = requests.partition(|it| it.mapping.starts_with("usb"));
@@ -83,7 +83,7 @@ pub fn spec(mappings: &[&str]) -> VmSpec {
     VmSpec { machine, vcpus: 1, memory_mib: 256, cdroms, pci_devices, usb_devices, ..VmSpec::default() }
 }
 
-pub fn set_devices(vm: VmId, mappings: &[&str]) -> Command {
+pub(crate) fn set_devices(vm: VmId, mappings: &[&str]) -> Command {
     let (wanted, mut change) = (spec(mappings), VmChange::default());
     change.spec.machine = Some(wanted.machine.into());
     change.spec.fields.pci_devices = Some(wanted.pci_devices);
@@ -95,7 +95,7 @@ pub fn set_devices(vm: VmId, mappings: &[&str]) -> Command {
 pub(super) const FIRST_ACTION: u8 = 200;
 
 /// Mixes the steps of host devices with all others.
-pub fn step() -> impl Strategy<Value = ModelAction> {
+pub(crate) fn step() -> impl Strategy<Value = ModelAction> {
     (super::step(), 0..20u8).prop_map(|(step, own)| match own {
         0..10 => ModelAction { action: FIRST_ACTION + own, keyed: false, ..step },
         _ => step,
@@ -134,7 +134,7 @@ pub(super) fn resolve(state: &State, step: &ModelAction, vm: VmId, report: Repor
     (Actor::Root(host), host, command)
 }
 
-pub fn commands(host: HostId, boot: BootId) -> Vec<Command> {
+pub(crate) fn commands(host: HostId, boot: BootId) -> Vec<Command> {
     let name = || "gpu".to_owned();
     vec![
         HostDeviceCommand::Report { host, boot, devices: hardware() }.into(),
@@ -146,7 +146,7 @@ pub fn commands(host: HostId, boot: BootId) -> Vec<Command> {
     ]
 }
 
-pub fn events(vm: VmId) -> Vec<Event> {
+pub(crate) fn events(vm: VmId) -> Vec<Event> {
     let (host, name) = (HostId(3), || "stick".to_owned());
     let devices = vec![MappedDevice { host, selector: DeviceSelector::UsbId(STICK), hardware_id: None }];
     let definition =

@@ -15,19 +15,19 @@ use uuid::Uuid;
 const DISK: DiskId = DiskId(Uuid::from_u128(0x500));
 const SCHEDULE: SnapshotSchedule = SnapshotSchedule { every_minutes: 1440, keep: 1 };
 
-pub fn name() -> String {
+pub(crate) fn name() -> String {
     "debian".to_owned()
 }
 
-pub fn url(file: &str) -> SealedUrl {
+pub(crate) fn url(file: &str) -> SealedUrl {
     SealedUrl { shown: format!("https://images.invalid/{file}"), sealed: Sealed(vec![1, 2, 3]) }
 }
 
-pub fn create(name: String, domain: Option<DomainId>) -> StorageCommand {
+pub(crate) fn create(name: String, domain: Option<DomainId>) -> StorageCommand {
     StorageCommand::ImageSourceCreate { name, url: url("debian.qcow2"), checksum_url: None, domain, schedule: SCHEDULE }
 }
 
-pub fn commands() -> Vec<StorageCommand> {
+pub(crate) fn commands() -> Vec<StorageCommand> {
     vec![
         create(name(), None),
         StorageCommand::ImageSourceChange { name: name(), change: ImageSourceChange::default() },
@@ -38,7 +38,7 @@ pub fn commands() -> Vec<StorageCommand> {
     ]
 }
 
-pub fn events() -> Vec<Event> {
+pub(crate) fn events() -> Vec<Event> {
     let (checksum_url, domain) = (Some(url("SHA512SUMS")), DomainId(Uuid::from_u128(1)));
     let settings = ImageSourceSettings { url: url("debian.qcow2"), checksum_url, domain, schedule: SCHEDULE };
     let version = ImageVersion { source: name(), number: 2, checksum: "sha256:00".to_owned() };

@@ -7,9 +7,9 @@ use statemachine::state::Sealed;
 use statemachine::storage::{DiskId, Iscsi, RegisteredLun};
 use uuid::Uuid;
 
-pub const LUN_ID: DiskId = DiskId(Uuid::from_u128(0x480));
+pub(crate) const LUN_ID: DiskId = DiskId(Uuid::from_u128(0x480));
 
-pub fn definition() -> RegisteredLun {
+pub(crate) fn definition() -> RegisteredLun {
     RegisteredLun {
         name: "db-data".to_owned(),
         description: "tablespaces".to_owned(),
@@ -23,7 +23,7 @@ pub fn definition() -> RegisteredLun {
     }
 }
 
-pub fn commands() -> Vec<Command> {
+pub(crate) fn commands() -> Vec<Command> {
     vec![
         LunCommand::Create { lun: LUN_ID, definition: definition() }.into(),
         LunCommand::Change { lun: LUN_ID, change: LunChange::default() }.into(),
@@ -31,7 +31,7 @@ pub fn commands() -> Vec<Command> {
     ]
 }
 
-pub fn events() -> Vec<Event> {
+pub(crate) fn events() -> Vec<Event> {
     vec![
         LunDefined { lun: LUN_ID, definition: definition() }.into(),
         LunRemoved { lun: LUN_ID, name: "db-data".to_owned() }.into(),

@@ -1,28 +1,28 @@
 //! A generator that turns random steps into requests, mostly about entities that exist.
 
 #[allow(dead_code, reason = "samples for the golden files")]
-pub mod backup;
+pub(crate) mod backup;
 mod devices;
 #[allow(dead_code, reason = "samples for the golden files")]
-pub mod host_devices;
+pub(crate) mod host_devices;
 #[allow(dead_code, reason = "samples for the golden files")]
-pub mod image_sources;
+pub(crate) mod image_sources;
 #[allow(dead_code, reason = "samples for the golden files")]
-pub mod luns;
+pub(crate) mod luns;
 #[allow(dead_code, reason = "samples for the golden files")]
-pub mod network_paths;
+pub(crate) mod network_paths;
 mod placement;
 #[allow(dead_code, reason = "samples for the golden files")]
-pub mod power_saving;
+pub(crate) mod power_saving;
 #[allow(dead_code, reason = "samples for the golden files")]
-pub mod projects;
+pub(crate) mod projects;
 #[allow(dead_code, reason = "samples for the golden files")]
-pub mod storage;
+pub(crate) mod storage;
 #[allow(dead_code, reason = "samples for the golden files")]
-pub mod topology;
-pub mod users;
+pub(crate) mod topology;
+pub(crate) mod users;
 #[allow(dead_code, reason = "samples for the golden files")]
-pub mod vm_imports;
+pub(crate) mod vm_imports;
 
 use pnet_base::MacAddr;
 use proptest::prelude::*;
@@ -43,14 +43,14 @@ use uuid::Uuid;
 
 /// A choice of action, and numbers that pick its objects.
 #[derive(Debug, Clone)]
-pub struct ModelAction {
+pub(crate) struct ModelAction {
     pub action: u8,
     pub a: u16,
     pub b: u16,
     pub keyed: bool,
 }
 
-pub fn step() -> impl Strategy<Value = ModelAction> {
+pub(crate) fn step() -> impl Strategy<Value = ModelAction> {
     (0..88u8, any::<u16>(), any::<u16>(), prop::bool::weighted(0.2)).prop_map(|(action, a, b, keyed)| ModelAction {
         action,
         a,
@@ -59,14 +59,14 @@ pub fn step() -> impl Strategy<Value = ModelAction> {
     })
 }
 
-pub struct World {
+pub(crate) struct World {
     clock_ms: u64,
     counter: u64,
     tokens: u16,
     hosts: u16,
 }
 
-pub fn facts(boot: u128, cpu_threads: u32, memory_mib: u64) -> HostFacts {
+pub(crate) fn facts(boot: u128, cpu_threads: u32, memory_mib: u64) -> HostFacts {
     HostFacts {
         boot: BootId(Uuid::from_u128(boot)),
         capacity: Capacity { cpu_threads, memory_mib },
@@ -84,7 +84,7 @@ fn fence_device_of(host: HostId) -> FenceDevice {
     device
 }
 
-pub fn fence_device() -> FenceDevice {
+pub(crate) fn fence_device() -> FenceDevice {
     let option = |key: &str, value: &str| (key.to_owned(), value.to_owned());
     FenceDevice {
         name: "ipmi".to_owned(),
@@ -95,7 +95,7 @@ pub fn fence_device() -> FenceDevice {
     }
 }
 
-pub fn candidate(number: u16) -> HostCandidate {
+pub(crate) fn candidate(number: u16) -> HostCandidate {
     HostCandidate {
         name: format!("host{number}"),
         address: format!("10.0.{}.{}:7443", number / 250, number % 250 + 1),
@@ -104,7 +104,7 @@ pub fn candidate(number: u16) -> HostCandidate {
     }
 }
 
-pub fn spec(a: u16) -> VmSpec {
+pub(crate) fn spec(a: u16) -> VmSpec {
     let mut disks = vec![Disk::raw("root", &format!("/srv/disk{}", a % 12))];
     if a.is_multiple_of(5) {
         disks.push(Disk { shareable: true, ..Disk::raw("common", "/srv/common") });
@@ -141,15 +141,15 @@ fn pick<T: Copy>(items: &[T], n: u16) -> Option<T> {
 }
 
 impl World {
-    pub fn new() -> World {
+    pub(crate) fn new() -> World {
         World { clock_ms: 1_000_000_000, counter: 0, tokens: 0, hosts: 0 }
     }
 
-    pub fn wall_ms(&self) -> u64 {
+    pub(crate) fn wall_ms(&self) -> u64 {
         self.clock_ms
     }
 
-    pub fn resolve(&mut self, step: &ModelAction, fold: &Fold) -> Request {
+    pub(crate) fn resolve(&mut self, step: &ModelAction, fold: &Fold) -> Request {
         let state = &fold.state;
         // The clock mostly runs, and sometimes jumps back.
         self.clock_ms =

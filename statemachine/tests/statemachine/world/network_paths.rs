@@ -5,13 +5,13 @@ use statemachine::event::{DhcpOptionsChanged, HostAddressesReported, NetworkPath
 use statemachine::network::{DhcpOptions, NetworkPath, PathFailures, PathResult, PathStatus};
 use statemachine::{Event, HostId};
 
-pub fn failures(network: &str) -> PathFailures {
+pub(crate) fn failures(network: &str) -> PathFailures {
     let (target, detail) = ("192.0.2.1".to_owned(), "the probes are lost".to_owned());
     let failure = PathResult { path: NetworkPath::Outbound, target, status: PathStatus::Failed, detail };
     [(network.to_owned(), vec![failure])].into()
 }
 
-pub fn commands(host: HostId) -> Vec<Command> {
+pub(crate) fn commands(host: HostId) -> Vec<Command> {
     vec![
         TrafficCommand::DhcpSet { network: "lan".to_owned(), options: DhcpOptions::default() }.into(),
         TrafficCommand::ReportPaths { host, failures: failures("lan") }.into(),
@@ -19,7 +19,7 @@ pub fn commands(host: HostId) -> Vec<Command> {
     ]
 }
 
-pub fn events(host: HostId) -> Vec<Event> {
+pub(crate) fn events(host: HostId) -> Vec<Event> {
     let options = DhcpOptions { dns_servers: vec![[10, 9, 0, 2].into()], ..DhcpOptions::default() };
     vec![
         NetworkPathsReported { host, failures: failures("lan") }.into(),

@@ -21,7 +21,13 @@ const POLICIES: [PolicyName; 5] = [
     PolicyName::ClusterMaintenance,
 ];
 
-pub fn step(state: &State, step: &ModelAction, vm: VmId, host: HostId, report: ReportId) -> (Actor, HostId, Command) {
+pub(crate) fn step(
+    state: &State,
+    step: &ModelAction,
+    vm: VmId,
+    host: HostId,
+    report: ReportId,
+) -> (Actor, HostId, Command) {
     let ModelAction { a, b, .. } = *step;
     let leader = state.hosts.iter().next().map_or(host, |(id, _)| *id);
     let root = Actor::Root(leader);

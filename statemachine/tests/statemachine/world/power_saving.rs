@@ -8,7 +8,7 @@ use statemachine::event::{
 use statemachine::state::{PowerAction, PowerSavingSettings, WakeReason};
 use statemachine::{ClusterId, Event, HostId, Seq};
 
-pub fn commands(host: HostId) -> Vec<Command> {
+pub(crate) fn commands(host: HostId) -> Vec<Command> {
     vec![
         PowerSavingCommand::Set { cluster: ClusterId(1), power_off_idle_hosts: None, hosts_in_reserve: Some(2) }.into(),
         PowerSavingCommand::PowerOff { host }.into(),
@@ -18,7 +18,7 @@ pub fn commands(host: HostId) -> Vec<Command> {
     ]
 }
 
-pub fn events(host: HostId) -> Vec<Event> {
+pub(crate) fn events(host: HostId) -> Vec<Event> {
     let settings = PowerSavingSettings { power_off_idle_hosts: true, hosts_in_reserve: 2 };
     vec![
         ClusterPowerSavingChanged { cluster: ClusterId(2), settings }.into(),

@@ -11,7 +11,7 @@ use statemachine::network::{AddressSet, FilterRule};
 use statemachine::project::{OwnedObject, Project};
 use statemachine::quota::Quota;
 
-pub fn commands(vm: VmId) -> Vec<Command> {
+pub(crate) fn commands(vm: VmId) -> Vec<Command> {
     let (project, name) = (ProjectId(1), || "shop".to_owned());
     vec![
         ProjectCommand::Create { name: name(), change: Default::default() }.into(),
@@ -27,7 +27,7 @@ pub fn commands(vm: VmId) -> Vec<Command> {
     ]
 }
 
-pub fn events(vm: VmId) -> Vec<Event> {
+pub(crate) fn events(vm: VmId) -> Vec<Event> {
     let project = ProjectId(7);
     let definition = Project {
         name: "shop".to_owned(),

@@ -65,7 +65,7 @@ fn tasks() -> Vec<Task> {
     ]
 }
 
-pub fn events() -> Vec<Event> {
+pub(crate) fn events() -> Vec<Event> {
     let (domain, disk, volume, snapshot, template) = (DOMAIN, DISK, UPPER, SNAPSHOT, TEMPLATE);
     let (vm, host, job, token) = (VmId(Uuid::from_u128(7)), HostId(8), JobId(9), Seq(10));
     let (why, spec, extents) =
@@ -144,7 +144,7 @@ pub fn events() -> Vec<Event> {
     ]
 }
 
-pub fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
+pub(crate) fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
     use StorageCommand as C;
     let (domain, disk, snapshot, from) = (DOMAIN, DISK, SNAPSHOT, CloneSource::Vm(vm));
     vec![

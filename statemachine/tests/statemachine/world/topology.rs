@@ -5,7 +5,7 @@ use statemachine::event::{FurtherAddressesChanged, NicNetworkChanged, OverlayOpt
 use statemachine::network::{AddressRange, IpProtocol, OverlayOptions, PortRange, ProfileOptions};
 use statemachine::{Event, VmId};
 
-pub fn commands(vm: VmId) -> Vec<Command> {
+pub(crate) fn commands(vm: VmId) -> Vec<Command> {
     let (name, nic) = (|| "lan".to_owned(), || "net0".to_owned());
     let (protocol, ports) = (IpProtocol::Tcp, PortRange { first: 8000, last: 8009 });
     vec![
@@ -30,7 +30,7 @@ pub fn commands(vm: VmId) -> Vec<Command> {
     ]
 }
 
-pub fn events(vm: VmId) -> Vec<Event> {
+pub(crate) fn events(vm: VmId) -> Vec<Event> {
     let (network, nic) = (|| "lan".to_owned(), || "net0".to_owned());
     let options = OverlayOptions {
         router: Some("core".to_owned()),

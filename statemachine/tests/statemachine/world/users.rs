@@ -6,11 +6,11 @@ use statemachine::state::*;
 
 use super::ModelAction;
 
-pub fn account(name: &str) -> Account {
+pub(crate) fn account(name: &str) -> Account {
     Account::user(name).expect("a name")
 }
 
-pub fn directory() -> Directory {
+pub(crate) fn directory() -> Directory {
     let ldap = LdapDirectory {
         urls: vec!["ldaps://ldap.example".to_owned()],
         base_dn: "dc=example".to_owned(),
@@ -21,7 +21,7 @@ pub fn directory() -> Directory {
     Directory { protocol: DirectoryProtocol::Ldap(ldap), ca: "PEM".to_owned(), secret: Some(Sealed(vec![1, 2])) }
 }
 
-pub fn step(state: &State, step: &ModelAction, vm: VmId, leader: HostId) -> (Actor, HostId, Command) {
+pub(crate) fn step(state: &State, step: &ModelAction, vm: VmId, leader: HostId) -> (Actor, HostId, Command) {
     let (a, b) = (usize::from(step.a), usize::from(step.b));
     let user = account(["ann", "bob@corp"][a % 2]);
     let (name, password) = ("corp".to_owned(), Sealed(vec![7]));

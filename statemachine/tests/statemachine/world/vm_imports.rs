@@ -10,16 +10,16 @@ use uuid::Uuid;
 
 use super::ModelAction;
 
-pub const SOURCE: &str = "https://engine.test";
+pub(crate) const SOURCE: &str = "https://engine.test";
 
 /// Changes the current revision of the record.
-pub fn set_phase(state: &State, vm: VmId, phase: VmImportPhase) -> Command {
+pub(crate) fn set_phase(state: &State, vm: VmId, phase: VmImportPhase) -> Command {
     let revision = state.vm_imports.get(&vm).map_or(0, |record| record.revision);
     let (name, source, progress, summary) = ("mail".into(), SOURCE.into(), "{}".into(), "copied".into());
     VmImportCommand::Set { vm, name, source, phase, progress, summary, revision }.into()
 }
 
-pub fn define_with_id(vm: VmId, name: &str, spec: VmSpec, run_strategy: RunStrategy) -> Command {
+pub(crate) fn define_with_id(vm: VmId, name: &str, spec: VmSpec, run_strategy: RunStrategy) -> Command {
     let (name, spec, scheduling) = (name.to_owned(), Box::new(spec), Default::default());
     let object = NewObject::Vm { name, cluster: None, spec, run_strategy, scheduling };
     InventoryCommand::CreateWithId { id: vm.0, object }.into()
@@ -29,7 +29,7 @@ pub fn define_with_id(vm: VmId, name: &str, spec: VmSpec, run_strategy: RunStrat
 pub(super) const FIRST_ACTION: u8 = 220;
 
 /// Mixes the steps of imports with all others.
-pub fn step() -> impl Strategy<Value = ModelAction> {
+pub(crate) fn step() -> impl Strategy<Value = ModelAction> {
     (super::step(), 0..24u8).prop_map(|(step, own)| match own {
         0..12 => ModelAction { action: FIRST_ACTION + own, keyed: false, ..step },
         _ => step,
@@ -57,7 +57,7 @@ pub(super) fn resolve(state: &State, step: &ModelAction, host: HostId) -> (Actor
     (Actor::Root(host), host, command)
 }
 
-pub fn commands(vm: VmId) -> Vec<Command> {
+pub(crate) fn commands(vm: VmId) -> Vec<Command> {
     let (source, source_user, step) = (SOURCE.to_owned(), "admin@internal".to_owned(), "plan".to_owned());
     vec![
         set_phase(&State::default(), vm, VmImportPhase::Creating),
@@ -66,7 +66,7 @@ pub fn commands(vm: VmId) -> Vec<Command> {
     ]
 }
 
-pub fn events(vm: VmId) -> Vec<Event> {
+pub(crate) fn events(vm: VmId) -> Vec<Event> {
     let (name, source) = (|| "mail".to_owned(), || SOURCE.to_owned());
     let (progress, summary, phase) = (|| "{}".to_owned(), || "copied".to_owned(), VmImportPhase::CuttingOver);
     let record = VmImportRecord {

@@ -14,11 +14,11 @@ use tempfile::TempDir;
 use crate::exit::Failure;
 
 /// The name that selects the Unix socket.
-pub const LOCAL: &str = "local";
+pub(crate) const LOCAL: &str = "local";
 const FILE_MAX_BYTES: usize = 1 << 20;
 
 /// The directory of the user's contexts.
-pub struct Contexts(PathBuf);
+pub(crate) struct Contexts(PathBuf);
 
 fn failure(operation: &str, path: &Path) -> impl Fn(io::Error) -> Failure + use<> {
     let subject = format!("cannot {operation} {}", path.display());
@@ -27,13 +27,13 @@ fn failure(operation: &str, path: &Path) -> impl Fn(io::Error) -> Failure + use<
 
 impl Contexts {
     /// `None` without a home directory, as in a system service.
-    pub fn of_user() -> Option<Contexts> {
+    pub(crate) fn of_user() -> Option<Contexts> {
         let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?;
         Some(Contexts(config.join("quorate")))
     }
 
-    pub fn required() -> Result<Contexts, Failure> {
+    pub(crate) fn required() -> Result<Contexts, Failure> {
         let why = "cannot find the directory of the contexts; set HOME or XDG_CONFIG_HOME";
         Contexts::of_user().ok_or_else(|| Failure::Local(why.to_owned()))
     }
@@ -55,7 +55,7 @@ impl Contexts {
         })
     }
 
-    pub fn current(&self) -> Result<String, Failure> {
+    pub(crate) fn current(&self) -> Result<String, Failure> {
         let path = self.0.join("current");
         match textfile::read_text_file(&path, FILE_MAX_BYTES) {
             Ok(name) => Ok(name.trim().to_owned()),
@@ -65,7 +65,7 @@ impl Contexts {
         }
     }
 
-    pub fn select(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn select(&self, name: &str) -> Result<(), Failure> {
         if name != LOCAL {
             self.existing(name)?;
         }
@@ -81,7 +81,7 @@ impl Contexts {
         DirBuilder::new().recursive(true).mode(0o700).create(self.0.join("contexts"))
     }
 
-    pub fn names(&self) -> Result<Vec<String>, Failure> {
+    pub(crate) fn names(&self) -> Result<Vec<String>, Failure> {
         let path = self.0.join("contexts");
         let entries = match fs::read_dir(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -93,12 +93,17 @@ impl Contexts {
         Ok(names)
     }
 
-    pub fn connection(&self, name: &str) -> Result<Connection, Failure> {
+    pub(crate) fn connection(&self, name: &str) -> Result<Connection, Failure> {
         connection_in(&self.existing(name)?)
     }
 
     /// Writes a context that has no name yet, so that a failed login leaves the saved one unchanged.
-    pub fn draft(&self, servers: &[String], ca: Option<&[u8]>, token: &str) -> Result<(TempDir, Connection), Failure> {
+    pub(crate) fn draft(
+        &self,
+        servers: &[String],
+        ca: Option<&[u8]>,
+        token: &str,
+    ) -> Result<(TempDir, Connection), Failure> {
         let write = || -> io::Result<TempDir> {
             self.create()?;
             let draft = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir_in(&self.0)?;
@@ -113,12 +118,12 @@ impl Contexts {
         connection_in(draft.path()).map(|connection| (draft, connection))
     }
 
-    pub fn check_name(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn check_name(&self, name: &str) -> Result<(), Failure> {
         self.directory(name).map(drop)
     }
 
     /// Saves a draft in place of any context of that name.
-    pub fn save(&self, name: &str, draft: TempDir) -> Result<(), Failure> {
+    pub(crate) fn save(&self, name: &str, draft: TempDir) -> Result<(), Failure> {
         let directory = self.directory(name)?;
         if directory.exists() {
             fs::remove_dir_all(&directory).map_err(failure("replace", &directory))?;
@@ -126,7 +131,7 @@ impl Contexts {
         fs::rename(draft.path(), &directory).map_err(failure("create", &directory))
     }
 
-    pub fn delete(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn delete(&self, name: &str) -> Result<(), Failure> {
         let directory = self.existing(name)?;
         if names::normal(&self.current()?) == names::normal(name) {
             self.select(LOCAL)?;

@@ -21,7 +21,7 @@ use crate::args::Format;
 use crate::output::{self, Show};
 
 #[derive(Debug, Error)]
-pub enum Failure {
+pub(crate) enum Failure {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// A client-side error: a file, the terminal or a value.
@@ -45,7 +45,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    pub fn code(&self) -> u8 {
+    pub(crate) fn code(&self) -> u8 {
         match self {
             Failure::Client(error) if error.is_not_found() => 3,
             Failure::Client(ClientError::Problem(problem)) if names_missing_object(problem) => 3,
@@ -60,7 +60,7 @@ impl Failure {
     }
 
     /// Prints the error to stderr in `format`. A broken pipe (`quorate vm list | head -1`) is not a failure.
-    pub fn report(&self, format: Format) -> ExitCode {
+    pub(crate) fn report(&self, format: Format) -> ExitCode {
         if matches!(self, Failure::Output(error) if error.kind() == io::ErrorKind::BrokenPipe) {
             return ExitCode::SUCCESS;
         }

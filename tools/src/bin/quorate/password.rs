@@ -12,7 +12,7 @@ use crate::terminal::RawMode;
 const MAX_BYTES: usize = 4096;
 
 /// Reads the first line of `path`, in any supported text encoding; `-` is standard input.
-pub fn read(path: &Path) -> Result<SecretText, Failure> {
+pub(crate) fn read(path: &Path) -> Result<SecretText, Failure> {
     let failed = |error: String| Failure::Local(format!("cannot read the password from {}: {error}", path.display()));
     let text = textfile::read_text_file_or_stdin(path, MAX_BYTES).map_err(|error| failed(error.to_string()))?;
     match text.split(['\r', '\n']).next().unwrap_or_default() {
@@ -22,7 +22,7 @@ pub fn read(path: &Path) -> Result<SecretText, Failure> {
 }
 
 /// Prompts twice for a new password, without echo. Raw mode ensures that Ctrl-C cannot leave echo disabled.
-pub fn prompt_new() -> Result<SecretText, Failure> {
+pub(crate) fn prompt_new() -> Result<SecretText, Failure> {
     let terminal = RawMode::enter().ok().filter(RawMode::is_terminal);
     let _raw =
         terminal.ok_or_else(|| Failure::Usage("--password needs a terminal; use --password-file -".to_owned()))?;
@@ -39,16 +39,16 @@ pub fn prompt_new() -> Result<SecretText, Failure> {
 }
 
 /// Prompts for an API token, without echo.
-pub fn prompt_token() -> Result<SecretText, Failure> {
+pub(crate) fn prompt_token() -> Result<SecretText, Failure> {
     prompt_secret("API token", "`login` needs a terminal, or --token-file")
 }
 
 /// The user's current password.
-pub fn read_or_prompt(file: Option<&Path>) -> Result<SecretText, Failure> {
+pub(crate) fn read_or_prompt(file: Option<&Path>) -> Result<SecretText, Failure> {
     file.map_or_else(|| prompt_secret("Password", "the password prompt needs a terminal; use --password-file"), read)
 }
 
-pub fn prompt_secret(prompt: &str, without_terminal: &str) -> Result<SecretText, Failure> {
+pub(crate) fn prompt_secret(prompt: &str, without_terminal: &str) -> Result<SecretText, Failure> {
     let terminal = RawMode::enter().ok().filter(RawMode::is_terminal);
     let _raw = terminal.ok_or_else(|| Failure::Usage(without_terminal.to_owned()))?;
     eprint!("{prompt}: ");
@@ -58,7 +58,7 @@ pub fn prompt_secret(prompt: &str, without_terminal: &str) -> Result<SecretText,
 }
 
 /// Prompts for a TOTP code or a recovery code. It is echoed, because it is valid only once.
-pub fn prompt_code() -> Result<Option<SecretText>, Failure> {
+pub(crate) fn prompt_code() -> Result<Option<SecretText>, Failure> {
     eprint!("Authentication code: ");
     let mut line = String::new();
     io::stdin().read_line(&mut line).map_err(|error| Failure::Local(format!("cannot read the code: {error}")))?;
@@ -66,7 +66,7 @@ pub fn prompt_code() -> Result<Option<SecretText>, Failure> {
 }
 
 /// Like [`prompt_code`], for commands that also have `--code`. A script gets an error instead of waiting for input.
-pub fn require_code() -> Result<SecretText, Failure> {
+pub(crate) fn require_code() -> Result<SecretText, Failure> {
     let code = if io::stdin().is_terminal() { prompt_code()? } else { None };
     code.ok_or_else(|| Failure::Usage("two-factor authentication needs a code; enter it, or use --code".to_owned()))
 }

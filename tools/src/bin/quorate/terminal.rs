@@ -6,13 +6,13 @@ use nix::sys::termios::{self, SetArg, Termios};
 use tokio::sync::mpsc;
 
 /// `Ctrl-]`, as in telnet and virsh.
-pub const ESCAPE: u8 = 0x1d;
+pub(crate) const ESCAPE: u8 = 0x1d;
 
 /// Puts standard input into raw mode and restores it on drop. Does nothing for a pipe.
-pub struct RawMode(Option<Termios>);
+pub(crate) struct RawMode(Option<Termios>);
 
 impl RawMode {
-    pub fn enter() -> io::Result<RawMode> {
+    pub(crate) fn enter() -> io::Result<RawMode> {
         let stdin = io::stdin();
         if !stdin.is_terminal() {
             return Ok(RawMode(None));
@@ -24,7 +24,7 @@ impl RawMode {
         Ok(RawMode(Some(before)))
     }
 
-    pub fn is_terminal(&self) -> bool {
+    pub(crate) fn is_terminal(&self) -> bool {
         self.0.is_some()
     }
 }
@@ -40,7 +40,7 @@ impl Drop for RawMode {
 
 /// Streams standard input from a detached thread. Tokio's stdin would delay process exit until its blocking `read`
 /// returns.
-pub fn stdin_channel() -> mpsc::Receiver<Vec<u8>> {
+pub(crate) fn stdin_channel() -> mpsc::Receiver<Vec<u8>> {
     let (sender, receiver) = mpsc::channel(16);
     std::thread::spawn(move || {
         let mut stdin = io::stdin().lock();
@@ -55,7 +55,7 @@ pub fn stdin_channel() -> mpsc::Receiver<Vec<u8>> {
 }
 
 /// Returns the bytes to send and whether the escape key was pressed. In a pipe, the escape byte is data.
-pub fn before_escape(keys: &[u8], is_terminal: bool) -> (&[u8], bool) {
+pub(crate) fn before_escape(keys: &[u8], is_terminal: bool) -> (&[u8], bool) {
     match keys.iter().position(|key| *key == ESCAPE) {
         Some(at) if is_terminal => (&keys[..at], true),
         _ => (keys, false),

@@ -9,7 +9,7 @@ use serde::de::{Error as _, IntoDeserializer, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 use serde_norway::{Error, Value};
 
-pub struct Lenient(pub Value);
+pub(crate) struct Lenient(pub Value);
 
 impl IntoDeserializer<'_, Error> for Lenient {
     type Deserializer = Lenient;

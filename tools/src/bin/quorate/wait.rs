@@ -19,7 +19,7 @@ const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// The result of one poll.
-pub enum PollResult<T> {
+pub(crate) enum PollResult<T> {
     Done(T),
     /// Still in progress, with a short status.
     Pending(String),
@@ -28,7 +28,7 @@ pub enum PollResult<T> {
 }
 
 /// Polls until done or timed out. Transient errors, such as a host restart or a leader change, are retried.
-pub async fn until<T, F>(
+pub(crate) async fn until<T, F>(
     format: Format,
     timeout: Option<Duration>,
     what: &str,
@@ -41,7 +41,7 @@ where
 }
 
 /// Polls a job or a task. Every error ends the wait. The status is the message of `bar`.
-pub async fn until_ended<T, F>(
+pub(crate) async fn until_ended<T, F>(
     bar: &ProgressBar,
     what: &str,
     timeout: Option<Duration>,
@@ -89,7 +89,7 @@ where
 }
 
 /// Ends a request to a host that hangs, which the client would otherwise repeat beyond the timeout of the wait.
-pub async fn before_timeout<F: Future>(
+pub(crate) async fn before_timeout<F: Future>(
     what: &str,
     timeout: Duration,
     started: Instant,
@@ -99,12 +99,12 @@ pub async fn before_timeout<F: Future>(
     tokio::time::timeout(limit, request).await.map_err(|_| timed_out(what, timeout, "hostd does not respond"))
 }
 
-pub fn timed_out(what: &str, timeout: Duration, status: &str) -> Failure {
+pub(crate) fn timed_out(what: &str, timeout: Duration, status: &str) -> Failure {
     let timeout = if timeout.as_secs() == 0 { format!("{timeout:?}") } else { format_duration(timeout) };
     Failure::WaitTimeout(format!("timed out waiting for {what} after {timeout}: {status}; the operation continues"))
 }
 
-pub fn spinner(what: &str) -> ProgressBar {
+pub(crate) fn spinner(what: &str) -> ProgressBar {
     let spinner = ProgressBar::new_spinner();
     if let Ok(style) = ProgressStyle::with_template("{spinner} {prefix} {elapsed}: {msg}") {
         spinner.set_style(style);
@@ -114,7 +114,7 @@ pub fn spinner(what: &str) -> ProgressBar {
     spinner
 }
 
-pub fn format_duration(duration: Duration) -> String {
+pub(crate) fn format_duration(duration: Duration) -> String {
     let seconds = i64::try_from(duration.as_secs()).unwrap_or(i64::MAX);
     format!("{:#}", jiff::SignedDuration::from_secs(seconds))
 }

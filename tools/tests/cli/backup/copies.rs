@@ -10,13 +10,13 @@ use super::site_restore::restored_by;
 use super::wait_for_merge;
 use crate::site::{Host, TestDir, until};
 
-pub fn add_copy(dir: &TestDir, host: &Host, keep: u32) {
+pub(crate) fn add_copy(dir: &TestDir, host: &Host, keep: u32) {
     fs::write(dir.path("copy-sheet"), host.ok("repository create offsite --directory ~/offsite")).unwrap();
     host.ok("repository confirm offsite --key-file copy-sheet");
     host.ok(&format!("repository set offsite --copy-from vault --copy-keep {keep}"));
 }
 
-pub fn field(host: &Host, repository: &str, name: &str) -> Vec<Value> {
+pub(crate) fn field(host: &Host, repository: &str, name: &str) -> Vec<Value> {
     let listed = host.json(&format!("backup list --repository {repository}"));
     listed["items"].as_array().unwrap().iter().map(|it| it[name].clone()).collect()
 }

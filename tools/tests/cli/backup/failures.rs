@@ -6,7 +6,7 @@ use super::{add_repository, back_up, id_of, listed};
 use crate::site::{Host, TestDir, TestMount, until};
 
 /// The VM `db` has a raw disk of random data, which is returned.
-pub fn site_with_data(dir: &TestDir, mib: u32) -> (Host, Vec<u8>) {
+pub(crate) fn site_with_data(dir: &TestDir, mib: u32) -> (Host, Vec<u8>) {
     let host = dir.site("n1");
     add_repository(dir, &host);
     dir.sh(&format!("head -c {mib}M /dev/urandom >data"));

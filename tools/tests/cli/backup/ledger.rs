@@ -9,7 +9,7 @@ use super::{back_up, id_of, listed, restic};
 use crate::site::{Host, TestDir, until};
 
 /// Setting a schedule after its deletion makes it due at once. Returns the id of its backup.
-pub fn run_schedule(host: &Host, repository: &str, keep: u32) -> String {
+pub(crate) fn run_schedule(host: &Host, repository: &str, keep: u32) -> String {
     let last = || host.json("backup status")["item"]["vms"][0]["last"]["id"].take();
     let before = last();
     let _ = host.try_to("backup schedule delete hourly");
@@ -21,7 +21,7 @@ pub fn run_schedule(host: &Host, repository: &str, keep: u32) -> String {
 }
 
 /// For a command that fails while the leader's own maintenance runs.
-pub fn between_maintenance(host: &Host, line: &str) -> Result<String, String> {
+pub(crate) fn between_maintenance(host: &Host, line: &str) -> Result<String, String> {
     let mut result = Err(String::new());
     until("no maintenance is in progress", || {
         result = host.try_to(line);

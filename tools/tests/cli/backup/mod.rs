@@ -25,7 +25,7 @@ const S3_SECRET: &str = "secret-of-the-test";
 
 /// Creates the repository `vault` in the directory of that name, and its recovery sheet in `sheet`. It gets no site
 /// backup, whose workers and alarms would disturb the tests that kill a worker or remove the repository.
-pub fn add_repository(dir: &TestDir, host: &Host) {
+pub(crate) fn add_repository(dir: &TestDir, host: &Host) {
     add_repository_at(dir, host, "--directory ~/vault");
 }
 
@@ -58,7 +58,7 @@ fn listed(host: &Host) -> Vec<Value> {
     serde_json::from_value(host.json("backup list")["items"].take()).unwrap()
 }
 
-pub fn restic(dir: &TestDir, script: &str) -> String {
+pub(crate) fn restic(dir: &TestDir, script: &str) -> String {
     dir.sh(&format!(
         "export RESTIC_REPOSITORY=$(sed -n 's/^Location: //p' sheet) RESTIC_CACHE_DIR=$PWD/restic-cache
          export AWS_DEFAULT_REGION=us-east-1 AWS_ACCESS_KEY_ID=tester AWS_SECRET_ACCESS_KEY={S3_SECRET}
@@ -67,7 +67,7 @@ pub fn restic(dir: &TestDir, script: &str) -> String {
 }
 
 /// Restores a disk with restic alone, as docs/guides/backup.md describes.
-pub fn read_with_restic(dir: &TestDir, host: &Host, backup: &str, device: &str) -> Vec<u8> {
+pub(crate) fn read_with_restic(dir: &TestDir, host: &Host, backup: &str, device: &str) -> Vec<u8> {
     let shown = host.json(&format!("backup show {backup}"));
     let disk = shown["item"]["disks"].as_array().unwrap().iter().find(|disk| disk["device"] == device).unwrap();
     let (size, path) = (&disk["size_bytes"], disk["path"].as_str().unwrap());

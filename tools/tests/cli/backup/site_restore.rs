@@ -25,7 +25,7 @@ fn restored_host_with_warnings(dir: &TestDir, name: &str, options: &str) -> (Hos
 }
 
 /// Runs a `site restore` command on a new host. Returns its warnings too.
-pub fn restored_by(dir: &TestDir, name: &str, command: &str) -> (Host, String) {
+pub(crate) fn restored_by(dir: &TestDir, name: &str, command: &str) -> (Host, String) {
     let mut host = dir.host(name);
     let line = format!("{command} --config ~/{name}/hostd.toml --all-other-hosts-are-off");
     host.rejects(&line, "hostd is running");

@@ -8,15 +8,15 @@ use std::fmt::Debug;
 
 use serde_json::Value;
 
-pub const SAMPLE_S: f64 = 15.0;
+pub(crate) const SAMPLE_S: f64 = 15.0;
 
 /// Seconds since 1970.
-pub fn now_s() -> f64 {
+pub(crate) fn now_s() -> f64 {
     jiff::Timestamp::now().as_millisecond() as f64 / 1000.0
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum ModelVmState {
+pub(crate) enum ModelVmState {
     /// Not created yet, or deleted.
     Absent,
     /// Off by request.
@@ -30,16 +30,16 @@ pub enum ModelVmState {
 
 /// Both ends are included.
 #[derive(Debug, Clone, Copy)]
-pub struct Range(pub f64, pub f64);
+pub(crate) struct Range(pub f64, pub f64);
 
 impl Range {
-    pub fn widened(self, by: f64) -> Range {
+    pub(crate) fn widened(self, by: f64) -> Range {
         Range((self.0 - by).max(0.0), self.1 + by)
     }
 }
 
 #[derive(Debug, Default)]
-pub struct Vm {
+pub(crate) struct Vm {
     pub host: &'static str,
     pub vcpus: u32,
     pub memory_mib: u32,
@@ -56,14 +56,14 @@ pub struct Vm {
 
 /// A row that `report changes` must have.
 #[derive(Debug)]
-pub struct Change {
+pub(crate) struct Change {
     pub at: Range,
     /// The columns `what`, `about` and `detail`.
     pub text: String,
 }
 
 #[derive(Debug, Default)]
-pub struct Record {
+pub(crate) struct Record {
     /// For each host and VM: from when on which states are possible.
     timelines: BTreeMap<String, Vec<(f64, &'static [ModelVmState])>>,
     pub outages: Vec<Range>,
@@ -78,12 +78,12 @@ pub struct Record {
 }
 
 impl Record {
-    pub fn set(&mut self, name: &str, states: &'static [ModelVmState]) {
+    pub(crate) fn set(&mut self, name: &str, states: &'static [ModelVmState]) {
         self.timelines.entry(name.to_owned()).or_default().push((now_s(), states));
     }
 
     /// The seconds of `period` in which `name` was in one of the `wanted` states: certainly, and possibly.
-    pub fn seconds(&self, name: &str, wanted: &[ModelVmState], period: Range) -> Range {
+    pub(crate) fn seconds(&self, name: &str, wanted: &[ModelVmState], period: Range) -> Range {
         let (timeline, mut seconds) = (&self.timelines[name], Range(0.0, 0.0));
         for (index, (from_s, states)) in timeline.iter().enumerate() {
             let to_s = timeline.get(index + 1).map_or(f64::MAX, |next| next.0);
@@ -94,29 +94,29 @@ impl Record {
         seconds
     }
 
-    pub fn outages_in(&self, period: Range) -> f64 {
+    pub(crate) fn outages_in(&self, period: Range) -> f64 {
         self.outages.iter().filter(|outage| outage.0 < period.1 && outage.1 > period.0).count() as f64
     }
 
     /// One sample, or one for each outage in a period that has several.
-    pub fn tolerance_s(&self, period: Range) -> f64 {
+    pub(crate) fn tolerance_s(&self, period: Range) -> f64 {
         SAMPLE_S * self.outages_in(period).max(1.0)
     }
 
-    pub fn existing_vms(&self) -> impl Iterator<Item = (&String, &Vm)> {
+    pub(crate) fn existing_vms(&self) -> impl Iterator<Item = (&String, &Vm)> {
         self.vms.iter().filter(|(_, vm)| !vm.is_deleted)
     }
 }
 
 /// All compared figures, so that one run shows every mismatch.
 #[derive(Default)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     lines: Vec<String>,
     pub mismatches: Vec<String>,
 }
 
 impl Comparison {
-    pub fn add(&mut self, figure: &str, expected: &str, reported: &str, is_match: bool) {
+    pub(crate) fn add(&mut self, figure: &str, expected: &str, reported: &str, is_match: bool) {
         let line = format!("{:8} {figure:64} {expected:28} {reported}", if is_match { "ok" } else { "MISMATCH" });
         if !is_match {
             self.mismatches.push(line.clone());
@@ -124,16 +124,16 @@ impl Comparison {
         self.lines.push(line);
     }
 
-    pub fn equal<T: PartialEq + Debug>(&mut self, figure: &str, expected: T, reported: T) {
+    pub(crate) fn equal<T: PartialEq + Debug>(&mut self, figure: &str, expected: T, reported: T) {
         self.add(figure, &format!("{expected:?}"), &format!("{reported:?}"), expected == reported);
     }
 
-    pub fn within(&mut self, figure: &str, expected: Range, reported: &Value) {
+    pub(crate) fn within(&mut self, figure: &str, expected: Range, reported: &Value) {
         let is_match = reported.as_f64().is_some_and(|it| (expected.0 - 1e-6..=expected.1 + 1e-6).contains(&it));
         self.add(figure, &format!("{:.2} to {:.2}", expected.0, expected.1), &reported.to_string(), is_match);
     }
 
-    pub fn table(&self) -> String {
+    pub(crate) fn table(&self) -> String {
         format!("{:8} {:64} {:28} REPORTED\n{}", "", "FIGURE", "EXPECTED", self.lines.join("\n"))
     }
 }

@@ -12,7 +12,7 @@ const BUCKETS: u32 = 24;
 const EXISTING: &[ModelVmState] = &[Stopped, Up, Missing, Unknown];
 
 /// The reports of one warehouse.
-pub struct Reports<'a> {
+pub(crate) struct Reports<'a> {
     pub rig: &'a Rig,
     pub record: &'a Record,
     pub name: String,
@@ -66,7 +66,7 @@ impl Reports<'_> {
     }
 
     /// `report hosts` and `report uptime`.
-    pub fn compare_uptime(&mut self, label: &str, period: Range) {
+    pub(crate) fn compare_uptime(&mut self, label: &str, period: Range) {
         let record = self.record;
         let vms = record.vms.keys().map(String::as_str).filter(|vm| record.seconds(vm, EXISTING, period).0 > 0.0);
         for (kind, subjects) in [("hosts", HOSTS.to_vec()), ("uptime", vms.collect())] {
@@ -123,7 +123,7 @@ impl Reports<'_> {
     }
 
     /// `report top` and `report capacity`. Both leave out an aggregated hour that began before their period.
-    pub fn compare_usage(&mut self, period: Range) {
+    pub(crate) fn compare_usage(&mut self, period: Range) {
         let hours = Range((period.0 / 3600.0).floor() * 3600.0, period.1);
         let top = self.report("top", hours);
         self.compare_top(&top, period);
@@ -237,7 +237,7 @@ impl Reports<'_> {
     }
 
     /// The rows of `report changes` of the kinds that the script recorded.
-    pub fn compare_changes(&mut self, period: Range) {
+    pub(crate) fn compare_changes(&mut self, period: Range) {
         let changes = &self.record.changes;
         let prefix = format!("{}: report changes", self.name);
         let mut rows = self.report("changes", period);

@@ -13,12 +13,12 @@ use serde_json::Value;
 use super::postgres::Postgres;
 use crate::site::{Host, TestDir, until};
 
-pub const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
+pub(crate) const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const TICKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/history/ticker.s");
 /// What the guest `ticker.s` writes.
-pub const GUEST_BYTES_PER_S: f64 = 4096.0 * 18.2 / 18.0;
+pub(crate) const GUEST_BYTES_PER_S: f64 = 4096.0 * 18.2 / 18.0;
 
-pub struct Rig {
+pub(crate) struct Rig {
     // Declared before `dir`, so that the hosts are dropped first.
     pub hosts: [Host; 3],
     /// With the index of the host that each runs on.
@@ -28,7 +28,7 @@ pub struct Rig {
 }
 
 /// Like `until`, but returns after a timeout, so that the caller can report what differs.
-pub fn wait_for(mut condition: impl FnMut() -> bool) -> bool {
+pub(crate) fn wait_for(mut condition: impl FnMut() -> bool) -> bool {
     let began = Instant::now();
     while !condition() {
         if began.elapsed() > Duration::from_secs(120) {
@@ -40,7 +40,7 @@ pub fn wait_for(mut condition: impl FnMut() -> bool) -> bool {
 }
 
 /// The run time of an average vCPU of a VMM process, from the kernel.
-pub fn vcpu_seconds(vmm: Pid) -> f64 {
+pub(crate) fn vcpu_seconds(vmm: Pid) -> f64 {
     let threads = fs::read_dir(format!("/proc/{}/task", vmm.as_raw_nonzero())).into_iter().flatten().flatten();
     let run_ns = |thread: fs::DirEntry| {
         fs::read_to_string(thread.path().join("comm")).ok().filter(|name| name.starts_with("vcpu-"))?;
@@ -52,7 +52,7 @@ pub fn vcpu_seconds(vmm: Pid) -> f64 {
 
 impl Rig {
     /// The hosts belong to no site yet.
-    pub fn new() -> Rig {
+    pub(crate) fn new() -> Rig {
         let dir = Rc::new(TestDir::new());
         dir.sh(&format!(
             "as --32 -o ticker.o {TICKER}; objcopy -O binary ticker.o ticker.raw; truncate -s 16M ticker.raw"
@@ -71,11 +71,11 @@ impl Rig {
     }
 
     /// The name and the URL of every warehouse.
-    pub fn warehouses(&self) -> Vec<(String, String)> {
+    pub(crate) fn warehouses(&self) -> Vec<(String, String)> {
         (0..HOSTS.len()).flat_map(|index| self.databases(index)).collect()
     }
 
-    pub fn dwhd(url: &str) -> Command {
+    pub(crate) fn dwhd(url: &str) -> Command {
         let mut dwhd = Command::new(Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("dwhd"));
         dwhd.args(["--database", url]);
         dwhd
@@ -90,7 +90,7 @@ impl Rig {
     }
 
     /// The VMM process of the guest with this id on a host.
-    pub fn vmm(&self, host: &str, id: &str) -> Option<Pid> {
+    pub(crate) fn vmm(&self, host: &str, id: &str) -> Option<Pid> {
         let socket = UnixStream::connect(self.dir.path(&format!("{host}/run/vm/{id}/vmm/control.sock"))).ok()?;
         Some(rustix::net::sockopt::socket_peercred(socket).ok()?.pid)
     }
@@ -101,7 +101,7 @@ impl Rig {
     }
 
     /// Kills hostd, dwhd and the guests of the hosts from index `first` on. No hostd sees another process end first.
-    pub fn power_off(&mut self, first: usize) {
+    pub(crate) fn power_off(&mut self, first: usize) {
         let vmms: Vec<Pid> = (first..HOSTS.len()).flat_map(|index| self.vmms(index)).collect();
         self.hosts[first..].iter_mut().for_each(Host::kill);
         for vmm in vmms {
@@ -114,7 +114,7 @@ impl Rig {
         self.dwhds.retain(|(index, _)| *index < first);
     }
 
-    pub fn power_on(&mut self, first: usize) {
+    pub(crate) fn power_on(&mut self, first: usize) {
         for index in first..HOSTS.len() {
             self.hosts[index].respawn();
             self.start_dwhds(index);
@@ -122,12 +122,12 @@ impl Rig {
     }
 
     /// The `item` of a `show` command, or null while the site does not respond.
-    pub fn show(&self, what: &str) -> Value {
+    pub(crate) fn show(&self, what: &str) -> Value {
         let text = self.hosts[0].try_to(&format!("-o json {what}")).unwrap_or_default();
         serde_json::from_str::<Value>(&text).unwrap_or_default()["item"].clone()
     }
 
-    pub fn wait_for_hosts(&self) {
+    pub(crate) fn wait_for_hosts(&self) {
         let is_settled = |host: &Host| {
             let status: Value =
                 serde_json::from_str(&host.try_to("-o json status").unwrap_or_default()).unwrap_or_default();
@@ -140,7 +140,7 @@ impl Rig {
     }
 
     /// The rows of a query in PostgreSQL, sorted, with spaces between their columns; or the error.
-    pub fn psql(&self, sql: &str) -> Vec<String> {
+    pub(crate) fn psql(&self, sql: &str) -> Vec<String> {
         let output =
             Command::new("psql").args(["-XAt", "-F", " ", "-c", sql]).arg(self.postgres.url()).output().unwrap();
         let text = if output.status.success() { output.stdout } else { output.stderr };

@@ -98,7 +98,7 @@ fn expectations(rig: &Rig, record: &Record) -> Vec<Expectation> {
 }
 
 /// Compares every `v4_5_latest_*` view with the current state of the record, once dwhd has caught up.
-pub fn compare_latest(rig: &Rig, record: &Record, label: &str, comparison: &mut Comparison) {
+pub(crate) fn compare_latest(rig: &Rig, record: &Record, label: &str, comparison: &mut Comparison) {
     let mut results = Vec::new();
     wait_for(|| {
         results.clear();
@@ -119,7 +119,7 @@ pub fn compare_latest(rig: &Rig, record: &Record, label: &str, comparison: &mut 
 }
 
 /// Compares the time that the statistics have as up and as unknown: all minutes, and the hours that are over.
-pub fn compare_statuses(rig: &Rig, record: &Record, period: Range, comparison: &mut Comparison) {
+pub(crate) fn compare_statuses(rig: &Rig, record: &Record, period: Range, comparison: &mut Comparison) {
     let hosts = HOSTS.into_iter().map(|name| ("host", name));
     let subjects = hosts.chain(record.vms.keys().map(|name| ("vm", name.as_str())));
     // The last hour is left out if it ends with the period, because dwhd may not have written it yet.

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{Shown, rejects, show};
 
 /// An item with the resource type `kind`, and fields such as `Parent=3`.
-pub fn item(kind: u8, fields: &[&str]) -> String {
+pub(crate) fn item(kind: u8, fields: &[&str]) -> String {
     let fields = fields.iter().filter_map(|field| field.split_once('='));
     let fields: String = fields.map(|(name, value)| format!("<r:{name}>{value}</r:{name}>")).collect();
     format!("<Item><r:ResourceType>{kind}</r:ResourceType>{fields}</Item>")
@@ -16,18 +16,18 @@ fn size(vcpus: u32, mib: u32) -> String {
         + &item(4, &["AllocationUnits=byte * 2^20", &format!("VirtualQuantity={mib}")])
 }
 
-pub fn disk(id: &str) -> String {
+pub(crate) fn disk(id: &str) -> String {
     item(17, &[&format!("HostResource=ovf:/disk/{id}")])
 }
 
 /// A virtual system with one vCPU and 64 MiB.
-pub fn system(name: &str, hardware: &str, sections: &str) -> String {
+pub(crate) fn system(name: &str, hardware: &str, sections: &str) -> String {
     let hardware = format!("<VirtualHardwareSection>{}{hardware}</VirtualHardwareSection>", size(1, 64));
     format!("<VirtualSystem ovf:id='{name}'>{hardware}{sections}</VirtualSystem>")
 }
 
 /// An envelope with the disks `sys` and `data`, which have files, and the empty disk `logs`.
-pub fn envelope(content: &str) -> String {
+pub(crate) fn envelope(content: &str) -> String {
     format!(
         "<Envelope xmlns='urn:ovf' xmlns:ovf='urn:ovf' xmlns:r='urn:rasd' xmlns:vmw='urn:vmw' xmlns:vbox='urn:vbox'>
         <References><File ovf:id='f1' ovf:href='sys.vmdk'/><File ovf:id='f2' ovf:href='data.vmdk'/></References>

@@ -6,7 +6,7 @@ use rustix::process::{Signal, kill_process};
 
 use crate::site::{Host, TestDir, until};
 
-pub const GUEST: &str = "--firmware bios --memory 64MiB";
+pub(crate) const GUEST: &str = "--firmware bios --memory 64MiB";
 
 fn number(disk: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(disk[at..at + 4].try_into().unwrap())
@@ -14,20 +14,20 @@ fn number(disk: &[u8], at: usize) -> u32 {
 
 /// The last counter that the guest wrote. `disk` must be a point-in-time copy.
 #[track_caller]
-pub fn last(disk: &[u8]) -> u32 {
+pub(crate) fn last(disk: &[u8]) -> u32 {
     let slots: Vec<u32> = (0..64).map(|slot| number(disk, (1 << 20) + (slot << 16))).collect();
     let last = *slots.iter().max().unwrap();
     assert!((last.saturating_sub(63)..=last).all(|n| slots[n as usize % 64] == n), "a write is lost: {slots:?}");
     last
 }
 
-pub fn boots(disk: &[u8]) -> u32 {
+pub(crate) fn boots(disk: &[u8]) -> u32 {
     number(disk, 512)
 }
 
 /// Waits until the guest has verified and rewritten every slot. Returns the disk's content at that point.
 #[track_caller]
-pub fn wait_for_progress(host: &Host, vm: &str, disk: &str) -> Vec<u8> {
+pub(crate) fn wait_for_progress(host: &Host, vm: &str, disk: &str) -> Vec<u8> {
     let capture = || {
         host.ok(&format!("snapshot create {vm} look"));
         (host.content(&format!("{disk} --snapshot look")), host.ok(&format!("snapshot delete {vm} look"))).0
@@ -42,7 +42,7 @@ pub fn wait_for_progress(host: &Host, vm: &str, disk: &str) -> Vec<u8> {
 }
 
 /// Kills the vmm of the only guest on `host`. False if there is none.
-pub fn kill_vmm(dir: &TestDir, host: &str) -> bool {
+pub(crate) fn kill_vmm(dir: &TestDir, host: &str) -> bool {
     let socket = dir.sh(&format!("find {host}/run/vm -name control.sock || true"));
     let Ok(connection) = UnixStream::connect(dir.path(&socket)) else { return false };
     kill_process(rustix::net::sockopt::socket_peercred(connection).unwrap().pid, Signal::KILL).is_ok()

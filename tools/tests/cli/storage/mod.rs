@@ -9,7 +9,7 @@ mod encryption;
 mod firmware;
 mod formats;
 mod generation_id;
-pub mod guests;
+pub(crate) mod guests;
 mod identity;
 mod image_sources;
 mod images;

@@ -1,14 +1,14 @@
 //! The data on the disks. Each block starts with its offset and the tag of its writer, so a block from the wrong place,
 //! the wrong layer or an earlier write is recognized.
 
-pub const BLOCK_BYTES: u64 = 4096;
+pub(crate) const BLOCK_BYTES: u64 = 4096;
 /// The qcow2 default.
-pub const CLUSTER_BYTES: u64 = 64 << 10;
+pub(crate) const CLUSTER_BYTES: u64 = 64 << 10;
 const FILLER: u8 = 0xa5;
 
 /// What a block must contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Expected {
+pub(crate) enum Expected {
     Zeros,
     Tag(u64),
     /// Earlier runs may have overwritten the block.
@@ -16,12 +16,12 @@ pub enum Expected {
 }
 
 /// The first bytes of a block. The remaining bytes are the same in all blocks.
-pub fn stamp(offset: u64, tag: u64) -> [u64; 2] {
+pub(crate) fn stamp(offset: u64, tag: u64) -> [u64; 2] {
     [offset.to_le(), tag.to_le()]
 }
 
 /// The blocks of a range.
-pub fn blocks(offset: u64, bytes: u64, tag: u64) -> Vec<u8> {
+pub(crate) fn blocks(offset: u64, bytes: u64, tag: u64) -> Vec<u8> {
     let mut data = vec![FILLER; bytes as usize];
     for (at, block) in (0..).zip(data.chunks_mut(BLOCK_BYTES as usize)) {
         block[..16].copy_from_slice(stamp(offset + at * BLOCK_BYTES, tag).map(u64::to_ne_bytes).as_flattened());
@@ -30,7 +30,7 @@ pub fn blocks(offset: u64, bytes: u64, tag: u64) -> Vec<u8> {
 }
 
 impl Expected {
-    pub fn matches(self, offset: u64, block: &[u8]) -> bool {
+    pub(crate) fn matches(self, offset: u64, block: &[u8]) -> bool {
         match self {
             Self::Zeros => block == [0; BLOCK_BYTES as usize],
             Self::Tag(tag) => block == blocks(offset, BLOCK_BYTES, tag),

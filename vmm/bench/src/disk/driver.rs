@@ -52,7 +52,7 @@ struct Driver<'a> {
     last_reads: Vec<Option<u64>>,
 }
 
-pub fn run<'a>(
+pub(crate) fn run<'a>(
     ram: &'a Ram,
     ring: Ring<'a>,
     image: &'a Image,

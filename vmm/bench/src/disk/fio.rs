@@ -12,7 +12,7 @@ use super::load::{Load, Order};
 use crate::sample::Sample;
 use crate::tool;
 
-pub fn measure(image: &Image, load: Load, duration: Duration) -> Result<Sample> {
+pub(crate) fn measure(image: &Image, load: Load, duration: Duration) -> Result<Sample> {
     let direction = if load.writers == 0 { "read" } else { "write" };
     let order = if load.order == Order::Random { "rand" } else { "" };
     // fio's writes would destroy the content that the other sides verify, so they go to a copy.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, fallocate};
 
 const MAX_WRITE_BYTES: u32 = 1 << 20;
-pub const MAX_REQUEST_BYTES: usize = MAX_WRITE_BYTES as usize + 4096;
+pub(crate) const MAX_REQUEST_BYTES: usize = MAX_WRITE_BYTES as usize + 4096;
 const REQUEST_HEADER_BYTES: usize = 40;
 const RESPONSE_HEADER_BYTES: usize = 16;
 /// How long the kernel may cache names and attributes. Nothing else changes a file while it is in use.
@@ -39,13 +39,13 @@ const OPEN_FLAGS: u64 = 1 | 1 << 6;
 const MAX_BACKGROUND_REQUESTS: u32 = 1024;
 const SETATTR_SIZE: u32 = 1 << 3;
 
-pub struct Response {
+pub(crate) struct Response {
     pub bytes: Vec<u8>,
     /// Whether the request would reach the storage device.
     pub is_io: bool,
 }
 
-pub struct FileSystem {
+pub(crate) struct FileSystem {
     /// By node ID minus 1, starting with the directory.
     nodes: Vec<PathBuf>,
     /// By file handle, which is the ID of the request that opened the file.
@@ -53,12 +53,12 @@ pub struct FileSystem {
 }
 
 impl FileSystem {
-    pub fn new(directory: &Path) -> Self {
+    pub(crate) fn new(directory: &Path) -> Self {
         Self { nodes: vec![directory.to_owned()], open: HashMap::new() }
     }
 
     /// Executes a request from the kernel. Some requests have no response.
-    pub fn handle(&mut self, request: &[u8]) -> Option<Response> {
+    pub(crate) fn handle(&mut self, request: &[u8]) -> Option<Response> {
         let (opcode, id, node) = (u32_at(request, 4), u64_at(request, 8), u64_at(request, 16));
         if matches!(opcode, FORGET | BATCH_FORGET | INTERRUPT) {
             return None;

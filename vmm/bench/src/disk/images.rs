@@ -20,7 +20,7 @@ use crate::tool;
 const LARGE_BYTES: u64 = 256 << 30;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub enum ImageKind {
+pub(crate) enum ImageKind {
     Raw,
     /// qcow2 with all clusters written.
     Allocated,
@@ -36,7 +36,7 @@ pub enum ImageKind {
     SlowEmpty,
 }
 
-pub struct Image {
+pub(crate) struct Image {
     /// The top image, then its backing chain.
     pub layers: Vec<BackingImage>,
     pub bytes: u64,
@@ -53,12 +53,12 @@ impl Image {
     }
 
     /// Runs `qemu-img check` on an image in which a run has allocated clusters.
-    pub fn check_metadata(&self) -> Result<()> {
+    pub(crate) fn check_metadata(&self) -> Result<()> {
         self.single_use.as_ref().map_or(Ok(()), |path| tool::run(qemu_img("check -U -f qcow2").arg(path)).map(drop))
     }
 }
 
-pub struct Images {
+pub(crate) struct Images {
     parent: PathBuf,
     /// The devices that replace the raw image and its copy for fio.
     raw_devices: Vec<PathBuf>,
@@ -69,12 +69,12 @@ pub struct Images {
 }
 
 impl Images {
-    pub fn new(parent: &Path, raw_devices: &[PathBuf], bytes: u64) -> Self {
+    pub(crate) fn new(parent: &Path, raw_devices: &[PathBuf], bytes: u64) -> Self {
         let (created, slow_storage, directory) = Default::default();
         Self { parent: parent.to_owned(), raw_devices: raw_devices.to_vec(), bytes, created, slow_storage, directory }
     }
 
-    pub fn get(&self, kind: ImageKind) -> Result<Rc<Image>> {
+    pub(crate) fn get(&self, kind: ImageKind) -> Result<Rc<Image>> {
         if let Some(image) = self.created.borrow().get(&kind) {
             return Ok(Rc::clone(image));
         }

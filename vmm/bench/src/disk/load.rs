@@ -3,7 +3,7 @@
 use super::content::{BLOCK_BYTES, CLUSTER_BYTES};
 
 #[derive(Clone, Copy)]
-pub struct Load {
+pub(crate) struct Load {
     /// The size of each read and write.
     pub bytes: u64,
     pub order: Order,
@@ -16,7 +16,7 @@ pub struct Load {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub(crate) enum Order {
     Random,
     Sequential,
     /// Stops at the end of the disk.
@@ -26,14 +26,14 @@ pub enum Order {
 }
 
 impl Order {
-    pub fn repeats(self) -> bool {
+    pub(crate) fn repeats(self) -> bool {
         matches!(self, Self::Random | Self::Sequential)
     }
 }
 
 impl Load {
     /// The offset of request `number`, or `None` after the last one. `disk_bytes` is a power of two.
-    pub fn offset(&self, number: u64, disk_bytes: u64) -> Option<u64> {
+    pub(crate) fn offset(&self, number: u64, disk_bytes: u64) -> Option<u64> {
         let places = disk_bytes / self.bytes;
         match self.order {
             Order::Random => Some(hash(number) % places * self.bytes),

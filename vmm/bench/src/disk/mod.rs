@@ -8,7 +8,7 @@ mod fuse;
 mod images;
 mod load;
 mod qemu;
-pub mod slow_storage;
+pub(crate) mod slow_storage;
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -66,7 +66,7 @@ enum IoEngine {
     Threads,
 }
 
-pub fn cases(directory: &Path, raw_devices: &[PathBuf], disk_bytes: u64) -> Vec<Case> {
+pub(crate) fn cases(directory: &Path, raw_devices: &[PathBuf], disk_bytes: u64) -> Vec<Case> {
     let images = Rc::new(Images::new(directory, raw_devices, disk_bytes));
     let case = |(name, kind, load): (&str, ImageKind, Load), engine: IoEngine| {
         let side = |name, measure: fn(&Image, Load, Duration, IoEngine) -> Result<Sample>| {

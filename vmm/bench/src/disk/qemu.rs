@@ -18,7 +18,7 @@ use crate::tool;
 const L2_CACHE_BYTES: u64 = 64 << 20;
 const EXPORT: &str = "type=vhost-user-blk,id=export,node-name=disk,writable=on,iothread=io,fixed-iothread=on";
 
-pub struct StorageDaemon {
+pub(crate) struct StorageDaemon {
     child: Child,
     socket: UnixStream,
 }
@@ -38,11 +38,11 @@ impl StorageDaemon {
         Ok(Self { child: tool::spawn(&mut command)?, socket })
     }
 
-    pub fn socket(&self) -> &UnixStream {
+    pub(crate) fn socket(&self) -> &UnixStream {
         &self.socket
     }
 
-    pub fn pid(&self) -> Pid {
+    pub(crate) fn pid(&self) -> Pid {
         Pid::from_raw(self.child.id() as i32)
     }
 }

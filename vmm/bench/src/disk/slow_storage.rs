@@ -26,13 +26,13 @@ const LATENCY: Duration = Duration::from_millis(1);
 const MOUNT_POINT: &str = "slow";
 const READY: &str = "ready";
 
-pub struct SlowStorage {
+pub(crate) struct SlowStorage {
     server: Child,
     mount: PathBuf,
 }
 
 impl SlowStorage {
-    pub fn start(directory: &Path) -> Result<Self> {
+    pub(crate) fn start(directory: &Path) -> Result<Self> {
         let directory = directory.canonicalize()?;
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("--serve-slow-storage").arg(&directory).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -45,7 +45,7 @@ impl SlowStorage {
     }
 
     /// The path on the slow storage of a file in the mirrored directory.
-    pub fn path_of(&self, file: &Path) -> PathBuf {
+    pub(crate) fn path_of(&self, file: &Path) -> PathBuf {
         self.mount.join(file.file_name().unwrap_or_default())
     }
 }
@@ -58,7 +58,7 @@ impl Drop for SlowStorage {
 }
 
 /// The server. Its first line of output is [`READY`], or the reason why it cannot mount.
-pub fn serve(directory: &Path) -> Result<()> {
+pub(crate) fn serve(directory: &Path) -> Result<()> {
     let mut device = match mount(&directory.join(MOUNT_POINT)) {
         Ok(device) => device,
         Err(error) => {

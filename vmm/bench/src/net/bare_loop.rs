@@ -13,7 +13,7 @@ use crate::sample::{DeviceThreads, Recorder, Sample};
 /// Frames between two readings of the clock.
 const FRAMES_PER_CHECK: u64 = 64;
 
-pub fn measure(network: &Network, load: Load, duration: Duration) -> Result<Sample> {
+pub(crate) fn measure(network: &Network, load: Load, duration: Duration) -> Result<Sample> {
     let tap = network.descriptor();
     let mut buffer = vec![0; 128 << 10];
     let mut recorder = Recorder::start(DeviceThreads::OtherThreads)?;

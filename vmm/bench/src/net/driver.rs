@@ -20,7 +20,7 @@ const SMALL_BUFFER_BYTES: usize = 1536;
 /// Limits the transmit depth of large frames, as a socket's send buffer does.
 const TRANSMIT_BYTES_IN_FLIGHT: usize = 2 << 20;
 
-pub struct Driver<'a> {
+pub(crate) struct Driver<'a> {
     ram: &'a Ram,
     network: &'a Network,
     /// Pauses the VMM's NIC.
@@ -32,7 +32,7 @@ pub struct Driver<'a> {
 }
 
 impl<'a> Driver<'a> {
-    pub fn new(ram: &'a Ram, network: &'a Network) -> Result<Self> {
+    pub(crate) fn new(ram: &'a Ram, network: &'a Network) -> Result<Self> {
         let receive_pages = ram.allocate(u64::from(RING_SIZE) * PAGE_BYTES as u64);
         Ok(Self {
             ram,
@@ -45,11 +45,11 @@ impl<'a> Driver<'a> {
     }
 
     /// In queue order.
-    pub fn rings(&self) -> [&Ring<'a>; 2] {
+    pub(crate) fn rings(&self) -> [&Ring<'a>; 2] {
         [&self.receive, &self.transmit]
     }
 
-    pub fn set_active_pairs(&self, control: &mut Ring, pairs: u8) -> Result<()> {
+    pub(crate) fn set_active_pairs(&self, control: &mut Ring, pairs: u8) -> Result<()> {
         let mut chain = self.store(&[VIRTIO_NET_CTRL_MQ as u8, VIRTIO_NET_CTRL_MQ_VQ_PAIRS_SET as u8, pairs, 0]);
         let response = Buffer { writable: true, ..self.store(&[0xff])[0] };
         chain.push(response);
@@ -61,7 +61,7 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    pub fn run(mut self, load: Load, duration: Duration, device: DeviceThreads) -> Result<Sample> {
+    pub(crate) fn run(mut self, load: Load, duration: Duration, device: DeviceThreads) -> Result<Sample> {
         match load {
             Load::Transmit(bytes) => Self::transmit(&mut [self], &frame::tcp(bytes), duration, device),
             Load::Receive(bytes) => self.receive(&frame::tcp(bytes), duration, device),
@@ -70,7 +70,12 @@ impl<'a> Driver<'a> {
     }
 
     /// Keeps the transmit ring of each pair full. The latency is from adding a frame to its completion.
-    pub fn transmit(pairs: &mut [Self], message: &[u8], duration: Duration, device: DeviceThreads) -> Result<Sample> {
+    pub(crate) fn transmit(
+        pairs: &mut [Self],
+        message: &[u8],
+        duration: Duration,
+        device: DeviceThreads,
+    ) -> Result<Sample> {
         let depth = usize::from(RING_SIZE).min(TRANSMIT_BYTES_IN_FLIGHT / message.len());
         let chains: Vec<_> = (0..depth).map(|_| pairs[0].store(message)).collect();
         let mut recorder = Recorder::start(device)?;

@@ -53,7 +53,7 @@ const CASES: [(&str, Load, Measure); 10] = [
     ("net-mq-receive-64k", Load::Receive(TSO_FRAME_BYTES), measure_multiqueue_vmm),
 ];
 
-pub fn cases() -> Vec<Case> {
+pub(crate) fn cases() -> Vec<Case> {
     let case = |(name, load, vmm): (&str, Load, Measure)| {
         let side = |name, measure: Measure| {
             Side::new(name, move |duration| {

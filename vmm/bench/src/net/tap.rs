@@ -25,19 +25,19 @@ const MAX_BURST_FRAMES: usize = 8192;
 const MAX_BURST_BYTES: usize = 16 << 20;
 const CAPTURE_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub struct Network {
+pub(crate) struct Network {
     pub tap: KernelTap,
     sender: OwnedFd,
 }
 
 impl Network {
     /// Moves the calling thread into a new network namespace with one tap, which has all offloads.
-    pub fn enter() -> Result<Self> {
+    pub(crate) fn enter() -> Result<Self> {
         Self::enter_with_queues(1)
     }
 
     /// Like [`enter`](Self::enter). More than one queue makes a multiqueue tap.
-    pub fn enter_with_queues(queues: usize) -> Result<Self> {
+    pub(crate) fn enter_with_queues(queues: usize) -> Result<Self> {
         let open = || File::options().read(true).write(true).open("/dev/net/tun");
         let tun = unshare(CloneFlags::CLONE_NEWNET).map_err(io::Error::from).and_then(|()| open());
         let tun = tun.map_err(|error| Skipped(format!("a tap needs root and /dev/net/tun: {error}")))?;
@@ -65,12 +65,12 @@ impl Network {
         Ok(Self { tap, sender: packet_socket(0)? })
     }
 
-    pub fn descriptor(&self) -> BorrowedFd<'_> {
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
         self.tap.descriptor()
     }
 
     /// Queues copies of a frame in the tap, and returns their number.
-    pub fn queue_burst(&self, message: &[u8]) -> Result<usize> {
+    pub(crate) fn queue_burst(&self, message: &[u8]) -> Result<usize> {
         let frames = MAX_BURST_FRAMES.min(MAX_BURST_BYTES / message.len());
         let message = [&message[..SHORT_HEADER_BYTES], &message[HEADER_BYTES..]].concat();
         for _ in 0..frames {
@@ -80,7 +80,12 @@ impl Network {
     }
 
     /// Checks that the host has received `frames` frames, and that the frame which `send` then writes is `message`.
-    pub fn verify_transmitted(&self, frames: u64, message: &[u8], send: impl FnOnce() -> Result<()>) -> Result<()> {
+    pub(crate) fn verify_transmitted(
+        &self,
+        frames: u64,
+        message: &[u8],
+        send: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
         let statistics = std::fs::read_to_string("/proc/thread-self/net/dev")?;
         let line = statistics.lines().find_map(|line| line.trim_start().strip_prefix(INTERFACE)?.strip_prefix(':'));
         let received = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
@@ -116,6 +121,6 @@ fn packet_socket(ether_type: u16) -> Result<OwnedFd> {
     Ok(socket)
 }
 
-pub fn check(result: libc::c_int) -> io::Result<()> {
+pub(crate) fn check(result: libc::c_int) -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

@@ -25,7 +25,7 @@ const SET_VRING_CALL: u64 = request_code_write!(VHOST, 0x21, 8);
 const NET_SET_BACKEND: u64 = request_code_write!(VHOST, 0x30, 8);
 
 /// Connects the rings, in queue order, to the tap. The kernel serves them until the returned file is closed.
-pub fn activate(tap: BorrowedFd<'_>, ram: &Ram, rings: &[&Ring], features: u64) -> Result<File> {
+pub(crate) fn activate(tap: BorrowedFd<'_>, ram: &Ram, rings: &[&Ring], features: u64) -> Result<File> {
     let device = File::options().read(true).write(true).open("/dev/vhost-net");
     let device = device.map_err(|error| Skipped(format!("/dev/vhost-net cannot be opened: {error}")))?;
     let ioctl = |request: u64, argument: &[u64]| {
@@ -51,7 +51,7 @@ pub fn activate(tap: BorrowedFd<'_>, ram: &Ram, rings: &[&Ring], features: u64) 
 }
 
 /// Finds the worker of the calling thread's device: a kernel thread before Linux 6.4, later a thread of this process.
-pub fn worker() -> Result<DeviceThreads> {
+pub(crate) fn worker() -> Result<DeviceThreads> {
     let name = format!("vhost-{}\n", gettid());
     let kernel_thread = std::fs::read_dir("/proc")?.flatten().find_map(|entry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;

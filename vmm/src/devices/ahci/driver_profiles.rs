@@ -10,17 +10,17 @@ const BSY_OR_DRQ: u32 = 0x88;
 const DELAY_MS: u32 = 20;
 
 #[derive(Debug, Clone, Copy)]
-pub enum AhciProfile {
+pub(crate) enum AhciProfile {
     Storahci,
     FreeBsd,
 }
 
 impl AhciProfile {
-    pub const ALL: [Self; 2] = [Self::Storahci, Self::FreeBsd];
+    pub(crate) const ALL: [Self; 2] = [Self::Storahci, Self::FreeBsd];
 }
 
 /// The driver of port 0. An error is the reason for which it gives up the drive.
-pub struct PortDriver<'a> {
+pub(crate) struct PortDriver<'a> {
     pub profile: AhciProfile,
     pub function: &'a dyn PciFunction,
     /// Lets the device run between two polls. Like a vCPU, it must not return while the guest is paused.
@@ -42,7 +42,7 @@ impl PortDriver<'_> {
         self.write(register, self.read(register) & !clear | set);
     }
 
-    pub fn wait_until_clear(&self, register: u64, bits: u32, limit_ms: u32) -> Result<(), String> {
+    pub(crate) fn wait_until_clear(&self, register: u64, bits: u32, limit_ms: u32) -> Result<(), String> {
         for _ in 0..limit_ms / DELAY_MS {
             if self.read(register) & bits == 0 {
                 return Ok(());
@@ -53,7 +53,7 @@ impl PortDriver<'_> {
     }
 
     /// AhciAdapterReset, ahci_ctlr_reset.
-    pub fn reset_controller(&self) -> Result<(), String> {
+    pub(crate) fn reset_controller(&self) -> Result<(), String> {
         self.update(GHC, 0, 1);
         self.wait_until_clear(GHC, 1, 1000)?;
         self.write(GHC, 1 << 31 | 2);
@@ -62,7 +62,7 @@ impl PortDriver<'_> {
 
     /// AhciPortReset, ahci_reset. Both drivers return the buffers of the timed-out commands to their owners, in
     /// `release_buffers`, even if the port has not stopped.
-    pub fn recover_from_timeout(&self, release_buffers: impl FnOnce()) -> Result<(), String> {
+    pub(crate) fn recover_from_timeout(&self, release_buffers: impl FnOnce()) -> Result<(), String> {
         let is_stopped = self.stop().is_ok();
         match self.profile {
             AhciProfile::Storahci => {

@@ -18,17 +18,17 @@ pub const PIECE_BYTES: usize = 128 << 10;
 
 /// The ATA commands that an ATAPI drive supports (ATA8-ACS).
 mod ata {
-    pub const DEVICE_RESET: u8 = 0x08;
-    pub const EXECUTE_DIAGNOSTIC: u8 = 0x90;
-    pub const PACKET: u8 = 0xa0;
-    pub const IDENTIFY_PACKET_DEVICE: u8 = 0xa1;
-    pub const STANDBY_IMMEDIATE: u8 = 0xe0;
-    pub const IDLE_IMMEDIATE: u8 = 0xe1;
-    pub const CHECK_POWER_MODE: u8 = 0xe5;
-    pub const SLEEP: u8 = 0xe6;
-    pub const SET_FEATURES: u8 = 0xef;
+    pub(crate) const DEVICE_RESET: u8 = 0x08;
+    pub(crate) const EXECUTE_DIAGNOSTIC: u8 = 0x90;
+    pub(crate) const PACKET: u8 = 0xa0;
+    pub(crate) const IDENTIFY_PACKET_DEVICE: u8 = 0xa1;
+    pub(crate) const STANDBY_IMMEDIATE: u8 = 0xe0;
+    pub(crate) const IDLE_IMMEDIATE: u8 = 0xe1;
+    pub(crate) const CHECK_POWER_MODE: u8 = 0xe5;
+    pub(crate) const SLEEP: u8 = 0xe6;
+    pub(crate) const SET_FEATURES: u8 = 0xef;
     /// Error register bit: the command is not supported.
-    pub const ABORTED: u8 = 1 << 2;
+    pub(crate) const ABORTED: u8 = 1 << 2;
 }
 
 /// The CD-ROM drive type. It is public only as the default type parameter of [`Port`].

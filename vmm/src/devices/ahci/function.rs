@@ -55,26 +55,30 @@ pub(crate) struct GuestResources {
 }
 
 impl<D: DriveType> AhciFunction<D> {
-    pub fn new(space: ConfigSpace, hba: Hba<D>, guest: GuestResources) -> Self {
+    pub(crate) fn new(space: ConfigSpace, hba: Hba<D>, guest: GuestResources) -> Self {
         Self { space, hba, guest: Some(guest) }
     }
 
-    pub fn is_attached(&self) -> bool {
+    pub(crate) fn is_attached(&self) -> bool {
         self.guest.is_some()
     }
 
     /// Disconnects the controller from the guest, without waiting for I/O in progress.
-    pub fn detach(&mut self) -> Option<GuestResources> {
+    pub(crate) fn detach(&mut self) -> Option<GuestResources> {
         self.hba.set_bus_master(false);
         self.guest.take()
     }
 
     /// Gives the I/O thread access to a port and to guest memory. Returns `None` once detached.
-    pub fn with_port<R>(&mut self, number: usize, action: impl FnOnce(&mut Port<D>, &GuestMemory) -> R) -> Option<R> {
+    pub(crate) fn with_port<R>(
+        &mut self,
+        number: usize,
+        action: impl FnOnce(&mut Port<D>, &GuestMemory) -> R,
+    ) -> Option<R> {
         Some(action(self.hba.ports[number].as_mut()?, &self.guest.as_ref()?.memory))
     }
 
-    pub fn config_write(&mut self, register: u16, data: &[u8]) {
+    pub(crate) fn config_write(&mut self, register: u16, data: &[u8]) {
         self.space.write(register, data);
         self.apply_config();
     }
@@ -86,14 +90,14 @@ impl<D: DriveType> AhciFunction<D> {
         }
     }
 
-    pub fn bar_read(&self, offset: u64, data: &mut [u8]) {
+    pub(crate) fn bar_read(&self, offset: u64, data: &mut [u8]) {
         for (at, byte) in (offset..).zip(data) {
             *byte = self.hba.read(at & !3).to_le_bytes()[(at & 3) as usize];
         }
     }
 
     /// Drivers write whole registers, one or two at a time. Other writes are ignored.
-    pub fn bar_write(&mut self, offset: u64, data: &[u8]) {
+    pub(crate) fn bar_write(&mut self, offset: u64, data: &[u8]) {
         let Some(guest) = self.guest.as_ref().filter(|_| offset.is_multiple_of(4)) else { return };
         for (at, word) in (offset..).step_by(4).zip(data.as_chunks::<4>().0) {
             self.hba.write(at, u32::from_le_bytes(*word), &guest.memory);
@@ -101,14 +105,14 @@ impl<D: DriveType> AhciFunction<D> {
     }
 
     /// Handles a PCI reset. The caller resets the drives.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.space.reset();
         self.apply_config();
         self.hba.power_on();
     }
 
     /// Restores the configuration space and `GHC.IE`. The caller restores the ports.
-    pub fn restore(&mut self, config: &SavedConfigSpace, interrupts_enabled: bool) -> Result<(), ConfigError> {
+    pub(crate) fn restore(&mut self, config: &SavedConfigSpace, interrupts_enabled: bool) -> Result<(), ConfigError> {
         self.space.restore(config)?;
         self.apply_config();
         self.hba.interrupts_enabled = interrupts_enabled;
@@ -118,7 +122,7 @@ impl<D: DriveType> AhciFunction<D> {
         Ok(())
     }
 
-    pub fn update_interrupt(&mut self) {
+    pub(crate) fn update_interrupt(&mut self) {
         let Some(GuestResources { msi, pin, .. }) = &self.guest else { return };
         if self.hba.take_interrupt() {
             msi.trigger();

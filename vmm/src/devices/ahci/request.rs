@@ -47,7 +47,7 @@ pub enum FisKind {
 pub(crate) struct CommandFis(pub [u8; FIS_BYTES]);
 
 impl CommandFis {
-    pub fn kind(&self) -> FisKind {
+    pub(crate) fn kind(&self) -> FisKind {
         const IS_COMMAND: u8 = 1 << 7;
         const SOFTWARE_RESET: u8 = 1 << 2;
         match (self.0[0], self.0[1] & IS_COMMAND) {
@@ -67,7 +67,7 @@ pub(crate) struct CommandTable {
 }
 
 impl CommandTable {
-    pub fn fetch(memory: &GuestMemory, list: u64, slot: u8) -> Result<Self, BusFault> {
+    pub(crate) fn fetch(memory: &GuestMemory, list: u64, slot: u8) -> Result<Self, BusFault> {
         let header = list.wrapping_add(u64::from(slot) * HEADER_BYTES);
         let fields = u128::from_le_bytes(load(memory, header)?);
         let address = (fields >> 64) as u64 & !0x7f;
@@ -83,7 +83,7 @@ impl CommandTable {
     }
 
     /// Returns the buffers for the first `len` bytes, or `None` if the list is too short.
-    pub fn buffers(&self, memory: &GuestMemory, len: u64) -> Result<Option<Segments>, BusFault> {
+    pub(crate) fn buffers(&self, memory: &GuestMemory, len: u64) -> Result<Option<Segments>, BusFault> {
         let (mut segments, mut missing) = (Vec::new(), len);
         for index in 0..self.entries {
             if missing == 0 {
@@ -101,7 +101,7 @@ impl CommandTable {
     }
 
     /// Writes the transferred byte count. Must precede completion, because firmware reads it immediately.
-    pub fn report(&self, memory: &GuestMemory, bytes: u32) -> Result<(), BusFault> {
+    pub(crate) fn report(&self, memory: &GuestMemory, bytes: u32) -> Result<(), BusFault> {
         store(memory, self.header.wrapping_add(TRANSFERRED), &bytes.to_le_bytes())
     }
 }

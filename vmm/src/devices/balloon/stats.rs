@@ -46,7 +46,7 @@ mod tests {
 
     use super::*;
 
-    pub fn pairs(pairs: &[(u16, u64)]) -> Vec<u8> {
+    pub(crate) fn pairs(pairs: &[(u16, u64)]) -> Vec<u8> {
         pairs.iter().flat_map(|(tag, value)| [&tag.to_le_bytes()[..], &value.to_le_bytes()].concat()).collect()
     }
 

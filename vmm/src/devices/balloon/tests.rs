@@ -21,24 +21,24 @@ use crate::virtio::testing::{Buffer, FakeDriver, activated, attach};
 use crate::virtio::worker::{PassOutcome, Work};
 use crate::virtio::{VirtioDevice, VirtioPci};
 
-pub const MIB: u64 = 1 << 20;
+pub(crate) const MIB: u64 = 1 << 20;
 /// The memory that the guest may release: the upper half of the test's memory, away from the rings.
-pub const RELEASABLE: Window = Window { base: 4 * MIB, size: 4 * MIB };
+pub(crate) const RELEASABLE: Window = Window { base: 4 * MIB, size: 4 * MIB };
 /// The guest's nominal memory size.
 const MEMORY_BYTES: u64 = 256 * MIB;
 
-pub fn ram() -> Ram {
+pub(crate) fn ram() -> Ram {
     Ram::of_ranges(vec![RELEASABLE])
 }
 
-pub struct Guest {
+pub(crate) struct Guest {
     pub driver: FakeDriver,
     pub handle: Arc<BalloonHandle>,
     gate: Arc<RunGate>,
 }
 
 impl Guest {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let gate = RunGate::new();
         let (balloon, handle) = Balloon::open(ram(), MEMORY_BYTES, Arc::clone(&gate)).unwrap();
         let mut driver = attach(balloon);
@@ -47,7 +47,7 @@ impl Guest {
     }
 
     /// Submits page numbers to the inflate or deflate queue and waits for completion.
-    pub fn submit_pages(&mut self, queue: u16, pages: &[u32]) {
+    pub(crate) fn submit_pages(&mut self, queue: u16, pages: &[u32]) {
         let bytes: Vec<u8> = pages.iter().flat_map(|page| page.to_le_bytes()).collect();
         let at = self.driver.buffer(&bytes);
         let head = self.driver.submit(usize::from(queue), &[Buffer::Out(at, bytes.len() as u32)]);
@@ -68,11 +68,11 @@ fn address(page: u32) -> GuestAddress {
 }
 
 /// The nth page that may be released.
-pub fn page(nth: u32) -> u32 {
+pub(crate) fn page(nth: u32) -> u32 {
     (RELEASABLE.base / PAGE_BYTES) as u32 + nth
 }
 
-pub fn clear_dirty(memory: &GuestMemory) {
+pub(crate) fn clear_dirty(memory: &GuestMemory) {
     for region in memory.iter() {
         let mapping: &vm_memory::MmapRegion<_> = region;
         mapping.bitmap().reset();
@@ -229,7 +229,7 @@ fn guest_statistics_are_shown_until_the_driver_resets() {
 }
 
 /// Returns an engine with its queues. The test controls the clock.
-pub fn engine() -> (FakeDriver, Engine, Arc<BalloonMetrics>, Arc<LastStats>) {
+pub(crate) fn engine() -> (FakeDriver, Engine, Arc<BalloonMetrics>, Arc<LastStats>) {
     let (driver, activation) = activated(FEATURES, QUEUE_SIZES);
     let (metrics, stats) = (Arc::new(BalloonMetrics::default()), Arc::new(LastStats::default()));
     let mut engine = Engine::new(ram(), Arc::clone(&metrics), Arc::clone(&stats));

@@ -28,7 +28,7 @@ pub(super) struct BusyPoll {
 
 impl BusyPoll {
     /// Waits like `poll(2)`. The timeout starts when the thread sleeps.
-    pub fn wait(&mut self, fds: &mut [PollFd<'_>], timeout: PollTimeout) -> nix::Result<()> {
+    pub(crate) fn wait(&mut self, fds: &mut [PollFd<'_>], timeout: PollTimeout) -> nix::Result<()> {
         self.wait_with(timeout, Instant::now, |timeout| poll(fds, timeout).map(|ready| ready > 0))
     }
 

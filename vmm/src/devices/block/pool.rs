@@ -54,7 +54,7 @@ struct JobQueue {
 impl ThreadPool {
     /// Starts one thread now, so that jobs complete even if no other can be started. A pool without threads runs each
     /// job in [`start`](Self::start).
-    pub fn new(max_threads: usize) -> io::Result<Self> {
+    pub(crate) fn new(max_threads: usize) -> io::Result<Self> {
         Self::with_idle_timeout(max_threads, IDLE_TIMEOUT)
     }
 
@@ -85,11 +85,11 @@ impl ThreadPool {
         Ok(())
     }
 
-    pub fn completions(&self) -> &EventFd {
+    pub(crate) fn completions(&self) -> &EventFd {
         &self.shared.completions
     }
 
-    pub fn start(&self, token: Token, job: Job) {
+    pub(crate) fn start(&self, token: Token, job: Job) {
         if self.shared.max_threads == 0 {
             return self.shared.end(token, job());
         }
@@ -97,7 +97,7 @@ impl ThreadPool {
     }
 
     /// Wakes or starts a thread for each queued job that no thread is about to take.
-    pub fn submit(&self) {
+    pub(crate) fn submit(&self) {
         static WARNING: Once = Once::new();
         loop {
             let mut state = locked(&self.shared.state);
@@ -122,7 +122,7 @@ impl ThreadPool {
     }
 
     /// Affects only jobs that no thread has started.
-    pub fn cancel(&self, tokens: &[Token]) {
+    pub(crate) fn cancel(&self, tokens: &[Token]) {
         let mut state = locked(&self.shared.state);
         let (canceled, remaining) = state.jobs.drain(..).partition(|(token, _)| tokens.contains(token));
         state.jobs = remaining;
@@ -132,7 +132,7 @@ impl ThreadPool {
         }
     }
 
-    pub fn reap(&self, ended: &mut Vec<Completion>) {
+    pub(crate) fn reap(&self, ended: &mut Vec<Completion>) {
         let _ = self.shared.completions.read();
         ended.append(&mut locked(&self.shared.state).ended);
     }

@@ -12,7 +12,7 @@ use crate::virtio::worker::PassOutcome;
 use crate::virtio::{Activation, DeviceQueue, QueueError, VirtioInterrupt};
 
 /// The queues that the driver configured at DRIVER_OK. A queue pair is served only if both queues are enabled.
-pub struct Active {
+pub(crate) struct Active {
     /// By index.
     pub ports: Vec<Option<PortQueues>>,
     pub control: Option<ControlQueues>,
@@ -21,20 +21,20 @@ pub struct Active {
 }
 
 /// The control queues.
-pub struct ControlQueues {
+pub(crate) struct ControlQueues {
     receive: DeviceQueue,
     transmit: DeviceQueue,
 }
 
 /// The result of reading the driver's control messages.
-pub struct ControlReadResult {
+pub(crate) struct ControlReadResult {
     pub pass: PassOutcome,
     /// At least one message changed something.
     pub heard: bool,
 }
 
 impl Active {
-    pub fn new(mut activation: Activation, port_count: usize) -> Self {
+    pub(crate) fn new(mut activation: Activation, port_count: usize) -> Self {
         let multiport = activation.features & MULTIPORT != 0;
         let mut kicks = Vec::new();
         let mut take_pair = |receive: u16, transmit: u16| {
@@ -57,16 +57,16 @@ impl Active {
     }
 
     /// The doorbells of all queues that are served.
-    pub fn kicks(&self) -> &[Arc<EventNotifier>] {
+    pub(crate) fn kicks(&self) -> &[Arc<EventNotifier>] {
         &self.kicks
     }
 
-    pub fn into_interrupt(self) -> Arc<dyn VirtioInterrupt> {
+    pub(crate) fn into_interrupt(self) -> Arc<dyn VirtioInterrupt> {
         self.interrupt
     }
 
     /// The positions by queue index. An unserved queue is at position zero.
-    pub fn positions(&self) -> Vec<QueuePosition> {
+    pub(crate) fn positions(&self) -> Vec<QueuePosition> {
         let mut positions = vec![QueuePosition::default(); 2 * (self.ports.len() + 1)];
         let mut record = |index: u16, queue: &DeviceQueue| positions[usize::from(index)] = queue.position();
         for (port, queues) in self.ports.iter().enumerate() {
@@ -86,7 +86,7 @@ impl Active {
 
 impl ControlQueues {
     /// Reads the driver's messages. `handle` returns whether a message was valid.
-    pub fn listen(
+    pub(crate) fn listen(
         &mut self,
         mut handle: impl FnMut(&[u8]) -> bool,
         metrics: &ConsoleMetrics,
@@ -116,7 +116,7 @@ impl ControlQueues {
     }
 
     /// Sends the pending messages, as far as the driver has provided buffers.
-    pub fn send_control_messages(
+    pub(crate) fn send_control_messages(
         &mut self,
         control: &mut Control,
         metrics: &ConsoleMetrics,

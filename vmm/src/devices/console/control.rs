@@ -22,12 +22,12 @@ pub const HEADER_BYTES: usize = 8;
 pub const MAX_MESSAGE_BYTES: usize = HEADER_BYTES + AGENT_NAME.len();
 
 mod event {
-    pub const DEVICE_READY: u16 = 0;
-    pub const PORT_ADD: u16 = 1;
-    pub const PORT_READY: u16 = 3;
-    pub const CONSOLE_PORT: u16 = 4;
-    pub const PORT_OPEN: u16 = 6;
-    pub const PORT_NAME: u16 = 7;
+    pub(crate) const DEVICE_READY: u16 = 0;
+    pub(crate) const PORT_ADD: u16 = 1;
+    pub(crate) const PORT_READY: u16 = 3;
+    pub(crate) const CONSOLE_PORT: u16 = 4;
+    pub(crate) const PORT_OPEN: u16 = 6;
+    pub(crate) const PORT_NAME: u16 = 7;
 }
 
 /// Identifies the host-side client. When it changes, the guest is notified.
@@ -222,11 +222,11 @@ mod as_bool {
 
     use super::{HostEnd, RESTORED_CLIENT};
 
-    pub fn serialize<S: Serializer>(reported: &Option<HostEnd>, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(reported: &Option<HostEnd>, serializer: S) -> Result<S::Ok, S::Error> {
         reported.is_some().serialize(serializer)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<HostEnd>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<HostEnd>, D::Error> {
         Ok(bool::deserialize(deserializer)?.then_some(RESTORED_CLIENT))
     }
 }

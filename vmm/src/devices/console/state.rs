@@ -53,7 +53,7 @@ pub(super) struct SavedVdagent {
 }
 
 impl SavedDevice {
-    pub fn check_vdagent(&self, is_expected: bool) -> Result<(), DeviceError> {
+    pub(crate) fn check_vdagent(&self, is_expected: bool) -> Result<(), DeviceError> {
         let what = match &self.vdagent {
             saved if saved.is_some() != is_expected => "the saved guest has another clipboard setting",
             Some(saved) if saved.port.unread.len() > CARRY_BYTES || !saved.bridge.is_within_bounds() => {

@@ -7,13 +7,13 @@ use vmm_control::config::{DIMM_GRANULE_BYTES, DIMM_SLOTS};
 use crate::bus::PioDevice;
 use crate::machine::size::Hotplugged;
 
-pub const PORT: u16 = 0xa00;
-pub const PORTS: u8 = 4 * (2 + DIMM_SLOTS);
+pub(crate) const PORT: u16 = 0xa00;
+pub(crate) const PORTS: u8 = 4 * (2 + DIMM_SLOTS);
 /// The general purpose events, as on QEMU's machines.
-pub const GPE_VCPUS: u8 = 2;
-pub const GPE_MEMORY: u8 = 3;
+pub(crate) const GPE_VCPUS: u8 = 2;
+pub(crate) const GPE_MEMORY: u8 = 3;
 
-pub struct HotplugRegisters<F>(pub F);
+pub(crate) struct HotplugRegisters<F>(pub F);
 
 impl<F: Fn() -> Hotplugged + Send> PioDevice for HotplugRegisters<F> {
     fn read(&mut self, port_offset: u16, data: &mut [u8]) {

@@ -35,14 +35,14 @@ pub(crate) mod testing {
 
     /// Records the guest's power requests.
     #[derive(Default)]
-    pub struct RecordedRequests(pub Mutex<Vec<PowerRequest>>);
+    pub(crate) struct RecordedRequests(pub Mutex<Vec<PowerRequest>>);
 
     impl RecordedRequests {
-        pub fn new() -> Arc<Self> {
+        pub(crate) fn new() -> Arc<Self> {
             Arc::new(Self::default())
         }
 
-        pub fn take(&self) -> Vec<PowerRequest> {
+        pub(crate) fn take(&self) -> Vec<PowerRequest> {
             std::mem::take(&mut self.0.lock().unwrap())
         }
     }

@@ -20,7 +20,7 @@ pub(super) struct BatchedTap {
 
 impl BatchedTap {
     /// Returns `tap` itself if it cannot be used with io_uring. Seccomp does not allow this on the NIC thread.
-    pub fn wrap(nic: &str, tap: Box<dyn Tap>) -> Box<dyn Tap> {
+    pub(crate) fn wrap(nic: &str, tap: Box<dyn Tap>) -> Box<dyn Tap> {
         if !tap.allows_batching() {
             return tap;
         }

@@ -70,12 +70,12 @@ impl Default for ControlState {
 
 impl ControlState {
     /// The offloads that a driver with these negotiated features currently accepts.
-    pub fn receive_offloads(&self, features: u64) -> Offloads {
+    pub(crate) fn receive_offloads(&self, features: u64) -> Offloads {
         Offloads::to_guest(self.offloads.unwrap_or(u64::MAX) & features)
     }
 
     /// Executes a request of class, command and data. Returns false and changes nothing if it is invalid.
-    pub fn execute(&mut self, request: &[u8], features: u64, max_pairs: u16) -> bool {
+    pub(crate) fn execute(&mut self, request: &[u8], features: u64, max_pairs: u16) -> bool {
         let has = |bit: u32| features & 1 << bit != 0;
         match *request {
             // Promiscuous and all-multicast mode.

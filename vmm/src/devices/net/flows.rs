@@ -25,7 +25,7 @@ pub(super) struct FlowTable {
 
 impl FlowTable {
     /// Records a transmitted frame. `now` is in seconds.
-    pub fn learn(&mut self, frame: &[u8], pair: u16, now: u64) {
+    pub(crate) fn learn(&mut self, frame: &[u8], pair: u16, now: u64) {
         let Some(hash) = flow_hash(frame) else { return };
         self.slots.resize(SLOTS, None);
         let slot = &mut self.slots[hash as usize % SLOTS];
@@ -35,7 +35,7 @@ impl FlowTable {
     }
 
     /// Returns a pair below `active_pairs`. Frames that are not IP use the first.
-    pub fn select(&self, frame: &[u8], active_pairs: u16) -> u16 {
+    pub(crate) fn select(&self, frame: &[u8], active_pairs: u16) -> u16 {
         let Some(hash) = flow_hash(frame) else { return 0 };
         match self.slots.get(hash as usize % SLOTS) {
             Some(Some(flow)) if flow.hash == hash && flow.pair < active_pairs => flow.pair,

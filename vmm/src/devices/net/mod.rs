@@ -70,7 +70,7 @@ mod with_tun;
 
 pub use config::NetConfig;
 pub use device::Net;
-#[cfg(feature = "fuzzing")]
+#[cfg(any(test, feature = "fuzzing"))]
 pub use e1000e::exercise::{exercise as exercise_e1000e, sample as e1000e_sample};
 pub use metrics::NetMetrics;
 pub use tap::{KernelTap, Tap, TapError, TapFd};

@@ -50,7 +50,7 @@ pub(super) struct Multiqueue {
 
 impl Multiqueue {
     /// Takes the queues that the negotiated features define. Returns `None` if the driver enabled none.
-    pub fn new(
+    pub(crate) fn new(
         mut activation: Activation,
         max_pairs: u16,
         has_pair_threads: bool,
@@ -100,18 +100,18 @@ impl Multiqueue {
     }
 
     /// Passes the pairs from 1 on to their threads.
-    pub fn start_pair_threads(&mut self, threads: &mut PairThreads, link_up: bool) {
+    pub(crate) fn start_pair_threads(&mut self, threads: &mut PairThreads, link_up: bool) {
         threads.activate(std::mem::take(&mut self.threaded_pairs), link_up);
         configure_pair_threads(Some(threads), &self.state, self.features);
     }
 
     /// The offloads that the driver currently accepts.
-    pub fn offloads(&self) -> Offloads {
+    pub(crate) fn offloads(&self) -> Offloads {
         locked(&self.state).receive_offloads(self.features)
     }
 
     /// The positions by queue index. A control request is completed in the pass that pops it, so none is in flight.
-    pub fn positions(&self, threads: Option<&PairThreads>) -> Vec<QueuePosition> {
+    pub(crate) fn positions(&self, threads: Option<&PairThreads>) -> Vec<QueuePosition> {
         let pairs = self.receivers.iter().zip(&self.transmitters).flat_map(|(receiver, transmitter)| {
             [receiver.as_ref().map(Receiver::position), transmitter.as_ref().map(Transmitter::position)]
         });
@@ -120,12 +120,12 @@ impl Multiqueue {
     }
 
     /// When the next pass is due even without an event.
-    pub fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         self.next_announcement.into_iter().chain(self.steering.deadline).min()
     }
 
     /// Runs one pass. The control queue is served even without a link, because drivers busy-wait for the response.
-    pub fn serve(
+    pub(crate) fn serve(
         &mut self,
         tap: Option<&dyn Tap>,
         threads: Option<&mut PairThreads>,

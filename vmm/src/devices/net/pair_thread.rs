@@ -81,7 +81,7 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    pub fn new(tap: Box<dyn Tap>, first_queue: Box<dyn Tap>) -> io::Result<Self> {
+    pub(crate) fn new(tap: Box<dyn Tap>, first_queue: Box<dyn Tap>) -> io::Result<Self> {
         let state = PairState {
             tap,
             first_queue,
@@ -95,7 +95,7 @@ impl Pair {
     }
 
     /// Waits for at most one pass.
-    pub fn lock(&self) -> MutexGuard<'_, PairState> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, PairState> {
         let _turn = locked(&self.turnstile);
         locked(&self.state)
     }
@@ -113,7 +113,7 @@ pub(super) struct PairThread {
 }
 
 impl PairThread {
-    pub fn run(self) {
+    pub(crate) fn run(self) {
         let (mut waits, mut kicks) = (WaitConditions::default(), None::<Kicks>);
         loop {
             let kicked = if waits.more { [false; 2] } else { self.wait(&waits, kicks.as_deref().unwrap_or_default()) };

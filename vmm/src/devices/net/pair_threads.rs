@@ -44,7 +44,7 @@ pub(super) struct PairThreads {
 }
 
 impl PairThreads {
-    pub fn start(
+    pub(crate) fn start(
         nic: &str,
         PairTaps { taps, queues }: PairTaps,
         gate: &Arc<RunGate>,
@@ -90,14 +90,14 @@ impl PairThreads {
     }
 
     /// Starts serving the pairs from 1 on. They receive nothing until [`configure`](Self::configure) activates them.
-    pub fn activate(&mut self, queues: Vec<PairQueues>, link_up: bool) {
+    pub(crate) fn activate(&mut self, queues: Vec<PairQueues>, link_up: bool) {
         let mut queues = queues.into_iter();
         self.change_each(|_, state| (state.queues, state.is_active, state.link_up) = (queues.next(), false, link_up));
         self.settings = None;
     }
 
     /// Applies the driver's settings. When this returns, no frame is received with the previous settings.
-    pub fn configure(&mut self, active_pairs: u16, offloads: Offloads) {
+    pub(crate) fn configure(&mut self, active_pairs: u16, offloads: Offloads) {
         if self.settings.replace((active_pairs, offloads)) == Some((active_pairs, offloads)) {
             return;
         }
@@ -116,7 +116,7 @@ impl PairThreads {
         self.request_queues(wanted);
     }
 
-    pub fn set_link(&self, up: bool) {
+    pub(crate) fn set_link(&self, up: bool) {
         self.change_each(|_, state| {
             if up && !state.link_up {
                 // Drop the frames that arrived while the link was down.
@@ -127,7 +127,7 @@ impl PairThreads {
     }
 
     /// Drops the driver's queues. No pair thread accesses guest memory after this returns.
-    pub fn stop_serving(&mut self) {
+    pub(crate) fn stop_serving(&mut self) {
         self.change_each(|_, state| state.queues = None);
         // The faults belong to the previous driver. The next one finds a deleted tap again.
         self.faults.try_iter().for_each(drop);
@@ -135,7 +135,7 @@ impl PairThreads {
     }
 
     /// The positions of the served pairs, by queue index from 2 on.
-    pub fn positions(&self) -> Vec<Option<QueuePosition>> {
+    pub(crate) fn positions(&self) -> Vec<Option<QueuePosition>> {
         let of_pair = |pair: &Pair| {
             let state = pair.lock();
             let PairQueues { receiver, transmitter, .. } = state.queues.as_ref()?;
@@ -144,7 +144,7 @@ impl PairThreads {
         self.pairs.iter().filter_map(|(pair, _)| of_pair(pair)).flatten().collect()
     }
 
-    pub fn take_fault(&self) -> Option<Fault> {
+    pub(crate) fn take_fault(&self) -> Option<Fault> {
         self.faults.try_recv().ok()
     }
 
@@ -155,7 +155,7 @@ impl PairThreads {
     }
 
     /// Attaches or detaches one tap queue, if that is due. May block, so it is not part of a pass.
-    pub fn update_tap_queues(&mut self) {
+    pub(crate) fn update_tap_queues(&mut self) {
         if self.deadline.is_some_and(|due| due <= Instant::now()) {
             // No pair may transmit between the change and the update of its state.
             let states: Vec<_> = self.pairs.iter().map(|(pair, _)| pair.lock()).collect();

@@ -37,7 +37,7 @@ pub(super) struct ReadAhead {
 
 impl ReadAhead {
     /// Records a read from the tap, with the length of its frame if there was one.
-    pub fn observe(&mut self, bytes: Option<usize>) {
+    pub(crate) fn observe(&mut self, bytes: Option<usize>) {
         match bytes {
             None => self.backlog = 0,
             Some(..=SMALL_FRAME_BYTES) => {
@@ -49,7 +49,7 @@ impl ReadAhead {
     }
 
     /// Reads a batch if no frame is held and the recent reads suggest a backlog of small frames.
-    pub fn refill(&mut self, ring: &mut Ring, tap: BorrowedFd<'_>) {
+    pub(crate) fn refill(&mut self, ring: &mut Ring, tap: BorrowedFd<'_>) {
         if !self.held.is_empty() || self.backlog < MIN_BACKLOG_FRAMES || self.backoff > 0 || !ring.is_usable() {
             return;
         }
@@ -77,7 +77,7 @@ impl ReadAhead {
     /// # Safety
     ///
     /// The buffers must be mapped and writable.
-    pub unsafe fn take(&mut self, buffers: &[libc::iovec]) -> Option<usize> {
+    pub(crate) unsafe fn take(&mut self, buffers: &[libc::iovec]) -> Option<usize> {
         let mut bytes = None;
         self.take_if(|frame| {
             // SAFETY: guaranteed by the caller, whose buffers cannot point to the mapping.
@@ -88,7 +88,7 @@ impl ReadAhead {
     }
 
     /// Passes the oldest held frame to `take`, and removes it if that returns true. Returns whether it was removed.
-    pub fn take_if(&mut self, take: impl FnOnce(&mut [u8]) -> bool) -> bool {
+    pub(crate) fn take_if(&mut self, take: impl FnOnce(&mut [u8]) -> bool) -> bool {
         let (Some(frame), Some(slots)) = (self.held.front(), &self.slots) else { return false };
         // SAFETY: the frame lies within the mapping, and this is the only reference to it.
         if !take(unsafe { std::slice::from_raw_parts_mut(slots.as_ptr().add(frame.start), frame.len()) }) {
@@ -102,7 +102,7 @@ impl ReadAhead {
     }
 
     #[cfg(test)]
-    pub fn is_mapped(&self) -> bool {
+    pub(crate) fn is_mapped(&self) -> bool {
         self.slots.is_some()
     }
 }

@@ -33,7 +33,7 @@ type ReadFrame<'a> = dyn FnMut(&[libc::iovec]) -> io::Result<usize> + 'a;
 
 /// The result of a pass.
 #[derive(Debug)]
-pub enum ReceiveResult {
+pub(crate) enum ReceiveResult {
     /// More frames may be pending.
     More,
     /// The tap is empty.
@@ -65,7 +65,7 @@ struct Split {
     filled: ReadChains,
 }
 
-pub struct Receiver {
+pub(crate) struct Receiver {
     queue: DeviceQueue,
     agreed: NegotiatedParameters,
     pool: VecDeque<AvailableChain>,
@@ -84,7 +84,7 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    pub fn new(queue: DeviceQueue, agreed: NegotiatedParameters) -> Self {
+    pub(crate) fn new(queue: DeviceQueue, agreed: NegotiatedParameters) -> Self {
         Self {
             queue,
             agreed,
@@ -101,13 +101,13 @@ impl Receiver {
     }
 
     /// The position to resume from: chains in the pool count as not yet popped.
-    pub fn position(&self) -> QueuePosition {
+    pub(crate) fn position(&self) -> QueuePosition {
         let position = self.queue.position();
         QueuePosition { next_avail: position.next_avail.wrapping_sub(self.pool.len() as u16), ..position }
     }
 
     /// Receives a bounded number of frames.
-    pub fn serve(&mut self, tap: &dyn Tap, metrics: &NetMetrics) -> Result<ReceiveResult, QueueError> {
+    pub(crate) fn serve(&mut self, tap: &dyn Tap, metrics: &NetMetrics) -> Result<ReceiveResult, QueueError> {
         let result = self.pass(|receiver| {
             if receiver.copy_staged_frames(tap, metrics)? {
                 return Ok(None);

@@ -33,12 +33,12 @@ pub(super) struct Steering {
 }
 
 impl Steering {
-    pub fn has_staged_frame(&self) -> bool {
+    pub(crate) fn has_staged_frame(&self) -> bool {
         self.staged.is_some()
     }
 
     /// Receives a bounded number of frames. `receivers` has an entry for each active pair.
-    pub fn serve(
+    pub(crate) fn serve(
         &mut self,
         receivers: &mut [Option<Receiver>],
         tap: &dyn Tap,

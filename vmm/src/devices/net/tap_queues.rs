@@ -27,23 +27,23 @@ pub(super) struct TapQueues {
 }
 
 impl TapQueues {
-    pub fn new(descriptors: Vec<OwnedFd>, attached: QueueSet) -> Self {
+    pub(crate) fn new(descriptors: Vec<OwnedFd>, attached: QueueSet) -> Self {
         Self { descriptors, created: Instant::now(), limiter: Mutex::new(ChangeLimiter::new(attached)) }
     }
 
-    pub fn attached(&self) -> QueueSet {
+    pub(crate) fn attached(&self) -> QueueSet {
         locked(&self.limiter).attached
     }
 
     /// Delays all further changes by days.
     #[cfg(test)]
-    pub fn exhaust_rate_limit(&self) {
+    pub(crate) fn exhaust_rate_limit(&self) {
         locked(&self.limiter).bucket.take(1 << 20);
     }
 
     /// Attaches or detaches at most one queue, which may block. Returns when to call again, or `None` if exactly the
     /// `wanted` queues are attached.
-    pub fn update(&self, wanted: QueueSet) -> Option<Instant> {
+    pub(crate) fn update(&self, wanted: QueueSet) -> Option<Instant> {
         let mut limiter = locked(&self.limiter);
         match limiter.next_step(wanted, self.created.elapsed()) {
             QueueChangeStep::Done => None,

@@ -23,7 +23,7 @@ type Observer<'a> = &'a mut dyn FnMut(&[u8]);
 
 /// The result of a pass.
 #[derive(Debug)]
-pub enum TransmitResult {
+pub(crate) enum TransmitResult {
     /// More frames may be pending.
     More,
     /// The ring is empty; the doorbell is enabled.
@@ -34,7 +34,7 @@ pub enum TransmitResult {
     TapGone(io::Error),
 }
 
-pub struct Transmitter {
+pub(crate) struct Transmitter {
     queue: DeviceQueue,
     agreed: NegotiatedParameters,
     /// Popped chains in ring order. Between passes, these are the frames that could not be written to the tap yet.
@@ -59,19 +59,19 @@ struct Frame {
 }
 
 impl Transmitter {
-    pub fn new(queue: DeviceQueue, agreed: NegotiatedParameters) -> Self {
+    pub(crate) fn new(queue: DeviceQueue, agreed: NegotiatedParameters) -> Self {
         let (held, frames, list, results, used) = Default::default();
         Self { queue, agreed, held, frames, list, results, used }
     }
 
     /// The position to resume from: held frames count as not yet popped.
-    pub fn position(&self) -> QueuePosition {
+    pub(crate) fn position(&self) -> QueuePosition {
         let position = self.queue.position();
         QueuePosition { next_avail: position.next_avail.wrapping_sub(self.held.len() as u16), ..position }
     }
 
     /// Sends a bounded number of frames. Without a tap they are dropped.
-    pub fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<TransmitResult, QueueError> {
+    pub(crate) fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<TransmitResult, QueueError> {
         self.serve_observed(tap, metrics, None)
     }
 

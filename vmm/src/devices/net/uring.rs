@@ -27,7 +27,7 @@ pub(super) struct Ring {
 
 impl Ring {
     /// Fails if io_uring is missing or disabled.
-    pub fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         // The kernel accepts restrictions only while the ring is disabled.
         let ring: IoUring = IoUring::builder().setup_r_disabled().build(MAX_BATCH as u32)?;
         let mut restrictions = Vec::from(OPERATIONS.map(Restriction::sqe_op));
@@ -38,7 +38,7 @@ impl Ring {
         Ok(Self { ring: Some(ring), results: [NOT_EXECUTED; MAX_BATCH] })
     }
 
-    pub fn is_usable(&self) -> bool {
+    pub(crate) fn is_usable(&self) -> bool {
         self.ring.is_some()
     }
 
@@ -47,7 +47,7 @@ impl Ring {
     /// # Safety
     ///
     /// The buffers must be mapped.
-    pub unsafe fn write(&mut self, tap: BorrowedFd<'_>, frames: &[&[libc::iovec]]) -> &[i32] {
+    pub(crate) unsafe fn write(&mut self, tap: BorrowedFd<'_>, frames: &[&[libc::iovec]]) -> &[i32] {
         let fd = types::Fd(tap.as_raw_fd());
         let entry = |list: &&[libc::iovec]| {
             opcode::Writev::new(fd, list.as_ptr(), list.len() as u32).rw_flags(libc::RWF_NOWAIT).build()
@@ -57,7 +57,7 @@ impl Ring {
     }
 
     /// Reads one frame into each buffer. See [`run`](Self::run) for the result.
-    pub fn read<'a>(&mut self, tap: BorrowedFd<'_>, buffers: impl Iterator<Item = &'a mut [u8]>) -> &[i32] {
+    pub(crate) fn read<'a>(&mut self, tap: BorrowedFd<'_>, buffers: impl Iterator<Item = &'a mut [u8]>) -> &[i32] {
         let fd = types::Fd(tap.as_raw_fd());
         let entry = |buffer: &mut [u8]| {
             opcode::Read::new(fd, buffer.as_mut_ptr(), buffer.len() as u32).rw_flags(libc::RWF_NOWAIT).build()

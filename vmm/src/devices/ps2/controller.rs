@@ -8,47 +8,47 @@ use super::mouse::Mouse;
 use super::scancode::Translator;
 
 mod status {
-    pub const FULL: u8 = 0x01;
-    pub const SYSTEM: u8 = 0x04;
+    pub(crate) const FULL: u8 = 0x01;
+    pub(crate) const SYSTEM: u8 = 0x04;
     /// The last write was a command.
-    pub const COMMAND: u8 = 0x08;
+    pub(crate) const COMMAND: u8 = 0x08;
     /// The keyboard lock is not engaged.
-    pub const UNLOCKED: u8 = 0x10;
-    pub const FROM_MOUSE: u8 = 0x20;
+    pub(crate) const UNLOCKED: u8 = 0x10;
+    pub(crate) const FROM_MOUSE: u8 = 0x20;
 }
 
 mod mode {
-    pub const KEYBOARD_INTERRUPT: u8 = 0x01;
-    pub const MOUSE_INTERRUPT: u8 = 0x02;
+    pub(crate) const KEYBOARD_INTERRUPT: u8 = 0x01;
+    pub(crate) const MOUSE_INTERRUPT: u8 = 0x02;
     /// The self-test has run. If this is clear, firmware runs it and then initializes everything.
-    pub const SYSTEM: u8 = 0x04;
-    pub const KEYBOARD_OFF: u8 = 0x10;
-    pub const MOUSE_OFF: u8 = 0x20;
-    pub const TRANSLATE: u8 = 0x40;
+    pub(crate) const SYSTEM: u8 = 0x04;
+    pub(crate) const KEYBOARD_OFF: u8 = 0x10;
+    pub(crate) const MOUSE_OFF: u8 = 0x20;
+    pub(crate) const TRANSLATE: u8 = 0x40;
     /// The initial mode, usable by a kernel that boots without firmware and keeps the mode that it finds.
-    pub const AT_START: u8 = TRANSLATE | MOUSE_INTERRUPT | KEYBOARD_INTERRUPT;
+    pub(crate) const AT_START: u8 = TRANSLATE | MOUSE_INTERRUPT | KEYBOARD_INTERRUPT;
 }
 
 mod command {
-    pub const READ_MODE: u8 = 0x20;
-    pub const WRITE_MODE: u8 = 0x60;
-    pub const LAST_WRITE: u8 = 0x7f;
-    pub const MOUSE_OFF: u8 = 0xa7;
-    pub const MOUSE_ON: u8 = 0xa8;
-    pub const TEST_MOUSE: u8 = 0xa9;
-    pub const TEST: u8 = 0xaa;
-    pub const TEST_KEYBOARD: u8 = 0xab;
-    pub const KEYBOARD_OFF: u8 = 0xad;
-    pub const KEYBOARD_ON: u8 = 0xae;
-    pub const READ_INPUTS: u8 = 0xc0;
-    pub const READ_OUTPUTS: u8 = 0xd0;
-    pub const WRITE_OUTPUTS: u8 = 0xd1;
-    pub const AS_KEYBOARD: u8 = 0xd2;
-    pub const AS_MOUSE: u8 = 0xd3;
-    pub const TO_MOUSE: u8 = 0xd4;
+    pub(crate) const READ_MODE: u8 = 0x20;
+    pub(crate) const WRITE_MODE: u8 = 0x60;
+    pub(crate) const LAST_WRITE: u8 = 0x7f;
+    pub(crate) const MOUSE_OFF: u8 = 0xa7;
+    pub(crate) const MOUSE_ON: u8 = 0xa8;
+    pub(crate) const TEST_MOUSE: u8 = 0xa9;
+    pub(crate) const TEST: u8 = 0xaa;
+    pub(crate) const TEST_KEYBOARD: u8 = 0xab;
+    pub(crate) const KEYBOARD_OFF: u8 = 0xad;
+    pub(crate) const KEYBOARD_ON: u8 = 0xae;
+    pub(crate) const READ_INPUTS: u8 = 0xc0;
+    pub(crate) const READ_OUTPUTS: u8 = 0xd0;
+    pub(crate) const WRITE_OUTPUTS: u8 = 0xd1;
+    pub(crate) const AS_KEYBOARD: u8 = 0xd2;
+    pub(crate) const AS_MOUSE: u8 = 0xd3;
+    pub(crate) const TO_MOUSE: u8 = 0xd4;
     /// From this command up, each clear bit pulses an output. Bit 0 resets the machine.
-    pub const PULSE: u8 = 0xf0;
-    pub const PULSE_RESET: u8 = 0x01;
+    pub(crate) const PULSE: u8 = 0xf0;
+    pub(crate) const PULSE_RESET: u8 = 0x01;
 }
 
 const TEST_PASSED: u8 = 0x55;

@@ -24,19 +24,19 @@ const CONTROLS: [Scancode; 2] = [Scancode(0x1d), Scancode(0x9d)];
 pub const SHIFTS: [Scancode; 2] = [Scancode(0x2a), Scancode(0x36)];
 
 mod command {
-    pub const SET_LEDS: u8 = 0xed;
-    pub const ECHO: u8 = 0xee;
-    pub const SCAN_CODE_SET: u8 = 0xf0;
-    pub const IDENTIFY: u8 = 0xf2;
-    pub const SET_RATE: u8 = 0xf3;
-    pub const ENABLE: u8 = 0xf4;
-    pub const DISABLE: u8 = 0xf5;
-    pub const SET_DEFAULTS: u8 = 0xf6;
+    pub(crate) const SET_LEDS: u8 = 0xed;
+    pub(crate) const ECHO: u8 = 0xee;
+    pub(crate) const SCAN_CODE_SET: u8 = 0xf0;
+    pub(crate) const IDENTIFY: u8 = 0xf2;
+    pub(crate) const SET_RATE: u8 = 0xf3;
+    pub(crate) const ENABLE: u8 = 0xf4;
+    pub(crate) const DISABLE: u8 = 0xf5;
+    pub(crate) const SET_DEFAULTS: u8 = 0xf6;
     /// The commands that set the repeat mode of all keys, which only set 3 uses.
-    pub const FIRST_OF_ALL_KEYS: u8 = 0xf7;
-    pub const LAST_OF_ALL_KEYS: u8 = 0xfa;
-    pub const RESEND: u8 = 0xfe;
-    pub const RESET: u8 = 0xff;
+    pub(crate) const FIRST_OF_ALL_KEYS: u8 = 0xf7;
+    pub(crate) const LAST_OF_ALL_KEYS: u8 = 0xfa;
+    pub(crate) const RESEND: u8 = 0xfe;
+    pub(crate) const RESET: u8 = 0xff;
 }
 
 /// The keyboard. This is also the saved state.

@@ -26,9 +26,9 @@ pub const COMMAND_PORT: u16 = 0x64;
 
 /// Command responses common to both devices.
 mod reply {
-    pub const ACK: u8 = 0xfa;
-    pub const RESEND: u8 = 0xfe;
-    pub const SELF_TEST_PASSED: u8 = 0xaa;
+    pub(crate) const ACK: u8 = 0xfa;
+    pub(crate) const RESEND: u8 = 0xfe;
+    pub(crate) const SELF_TEST_PASSED: u8 = 0xaa;
 }
 
 /// A saved keyboard controller state that cannot be restored.

@@ -23,22 +23,22 @@ const PLAIN_MOUSE: u8 = 0;
 const WHEEL_MOUSE: u8 = 3;
 
 mod command {
-    pub const SCALE_1: u8 = 0xe6;
-    pub const SCALE_2: u8 = 0xe7;
-    pub const SET_RESOLUTION: u8 = 0xe8;
-    pub const STATUS: u8 = 0xe9;
-    pub const STREAM_MODE: u8 = 0xea;
-    pub const READ_DATA: u8 = 0xeb;
-    pub const LEAVE_ECHO: u8 = 0xec;
-    pub const ECHO_MODE: u8 = 0xee;
-    pub const REMOTE_MODE: u8 = 0xf0;
-    pub const IDENTIFY: u8 = 0xf2;
-    pub const SET_RATE: u8 = 0xf3;
-    pub const ENABLE: u8 = 0xf4;
-    pub const DISABLE: u8 = 0xf5;
-    pub const SET_DEFAULTS: u8 = 0xf6;
-    pub const RESEND: u8 = 0xfe;
-    pub const RESET: u8 = 0xff;
+    pub(crate) const SCALE_1: u8 = 0xe6;
+    pub(crate) const SCALE_2: u8 = 0xe7;
+    pub(crate) const SET_RESOLUTION: u8 = 0xe8;
+    pub(crate) const STATUS: u8 = 0xe9;
+    pub(crate) const STREAM_MODE: u8 = 0xea;
+    pub(crate) const READ_DATA: u8 = 0xeb;
+    pub(crate) const LEAVE_ECHO: u8 = 0xec;
+    pub(crate) const ECHO_MODE: u8 = 0xee;
+    pub(crate) const REMOTE_MODE: u8 = 0xf0;
+    pub(crate) const IDENTIFY: u8 = 0xf2;
+    pub(crate) const SET_RATE: u8 = 0xf3;
+    pub(crate) const ENABLE: u8 = 0xf4;
+    pub(crate) const DISABLE: u8 = 0xf5;
+    pub(crate) const SET_DEFAULTS: u8 = 0xf6;
+    pub(crate) const RESEND: u8 = 0xfe;
+    pub(crate) const RESET: u8 = 0xff;
 }
 
 /// Relative motion with constant buttons. Down, right and a wheel turn towards the user are positive.

@@ -13,11 +13,11 @@ pub const MAX_COORDINATE: u16 = 0x7fff;
 pub const REPORT_BYTES: usize = 6;
 
 mod kind {
-    pub const DEVICE: u8 = 1;
-    pub const CONFIGURATION: u8 = 2;
-    pub const STRING: u8 = 3;
-    pub const HID: u8 = 0x21;
-    pub const REPORT: u8 = 0x22;
+    pub(crate) const DEVICE: u8 = 1;
+    pub(crate) const CONFIGURATION: u8 = 2;
+    pub(crate) const STRING: u8 = 3;
+    pub(crate) const HID: u8 = 0x21;
+    pub(crate) const REPORT: u8 = 0x22;
 }
 
 const MANUFACTURER: &str = "Quorate";

@@ -31,7 +31,7 @@ pub(super) struct HostBar {
 
 impl HostBar {
     /// Returns `None` if a size is invalid.
-    pub fn probe_all(backend: &dyn DeviceBackend, config: &[u8]) -> Option<Vec<Self>> {
+    pub(crate) fn probe_all(backend: &dyn DeviceBackend, config: &[u8]) -> Option<Vec<Self>> {
         let mut bars: Vec<Self> = Vec::new();
         for index in 0..=ROM_REGION {
             let size = backend.region_size(index);
@@ -52,7 +52,7 @@ impl HostBar {
         Some(bars)
     }
 
-    pub fn is_io(&self) -> bool {
+    pub(crate) fn is_io(&self) -> bool {
         self.flags & IO != 0
     }
 
@@ -61,7 +61,7 @@ impl HostBar {
     }
 
     /// Only the prefetchable window of a root port can be above 4 GiB.
-    pub fn can_be_above_4g(&self) -> bool {
+    pub(crate) fn can_be_above_4g(&self) -> bool {
         self.flags == WIDE | PREFETCHABLE
     }
 
@@ -69,7 +69,7 @@ impl HostBar {
         if self.index == ROM_REGION { ROM_REGISTER } else { register::BAR0 + 4 * u16::from(self.index) }
     }
 
-    pub fn declare(&self, space: &mut ConfigSpace) {
+    pub(crate) fn declare(&self, space: &mut ConfigSpace) {
         let mask = !(self.size - 1);
         space.init_u32(self.register(), self.flags);
         space.allow_u32(self.register(), mask as u32 | if self.index == ROM_REGION { ROM_ENABLE } else { 0 });
@@ -79,7 +79,7 @@ impl HostBar {
     }
 
     /// The range that the guest has assigned.
-    pub fn assigned(&self, space: &ConfigSpace) -> Option<BarRange> {
+    pub(crate) fn assigned(&self, space: &ConfigSpace) -> Option<BarRange> {
         let low = space.u32(self.register());
         let high = if self.is_64_bit() { space.u32(self.register() + 4) } else { 0 };
         let base = ((u64::from(high) << 32) | u64::from(low)) & !(self.size - 1);
@@ -89,7 +89,7 @@ impl HostBar {
     }
 
     /// The whole pages that VFIO lets the process map, except those with the MSI-X table or its pending bits.
-    pub fn direct_ranges(&self, backend: &dyn DeviceBackend, msix: Option<&MsixLayout>) -> Vec<Range<u64>> {
+    pub(crate) fn direct_ranges(&self, backend: &dyn DeviceBackend, msix: Option<&MsixLayout>) -> Vec<Range<u64>> {
         if self.is_io() || self.index == ROM_REGION {
             return Vec::new();
         }

@@ -65,7 +65,7 @@ pub(super) struct BarSection {
 }
 
 impl BarSection {
-    pub fn overlaps(&self, bar: u8, offset: u64, len: usize) -> bool {
+    pub(crate) fn overlaps(&self, bar: u8, offset: u64, len: usize) -> bool {
         bar == self.bar && offset < self.range.end && offset.saturating_add(len as u64) > self.range.start
     }
 }
@@ -107,7 +107,7 @@ pub(super) struct Capabilities {
 
 impl Capabilities {
     /// Returns `None` if a capability exceeds conventional configuration space.
-    pub fn parse(config: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(config: &[u8]) -> Option<Self> {
         let mut found = Self::default();
         let has_list = dword(config, register::STATUS) & STATUS_HAS_CAPABILITIES != 0;
         let first = if has_list { dword(config, register::CAPABILITIES) as u16 & 0xfc } else { 0 };

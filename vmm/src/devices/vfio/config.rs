@@ -40,7 +40,7 @@ pub(super) struct ConfigFilter {
 }
 
 impl ConfigFilter {
-    pub fn new(config: &[u8], capabilities: &Capabilities, bars: &[HostBar], has_intx: bool) -> Self {
+    pub(crate) fn new(config: &[u8], capabilities: &Capabilities, bars: &[HostBar], has_intx: bool) -> Self {
         let word = |at| dword(config, at) as u16;
         let [revision, interface, subclass, class] = dword(config, register::REVISION).to_le_bytes();
         let mut space = ConfigSpace::endpoint(Identity {
@@ -132,20 +132,20 @@ impl ConfigFilter {
 
     /// The part of an access within one dword that reaches the device. Emulated ranges consist of whole words, so it
     /// is contiguous.
-    pub fn passed_through(&self, access: Range<u16>) -> Range<u16> {
+    pub(crate) fn passed_through(&self, access: Range<u16>) -> Range<u16> {
         let mut passed = access.filter(|at| !self.is_emulated(*at));
         passed.next().map_or(0..0, |first| first..passed.next_back().unwrap_or(first) + 1)
     }
 
     /// Reads the emulated bytes of an access within one dword.
-    pub fn read(&self, register: u16, data: &mut [u8]) {
+    pub(crate) fn read(&self, register: u16, data: &mut [u8]) {
         match self.null_headers.iter().find(|(at, _)| *at == register & !3) {
             Some((_, header)) => crate::bus::read_registers(&header.to_le_bytes(), (register & 3).into(), data),
             None => self.space.read(register, data),
         }
     }
 
-    pub fn starts_function_reset(&self, register: u16, data: &[u8]) -> bool {
+    pub(crate) fn starts_function_reset(&self, register: u16, data: &[u8]) -> bool {
         let byte = self.reset_byte.and_then(|at| data.get(usize::from(at.checked_sub(register)?)));
         byte.is_some_and(|byte| (u16::from(*byte) << 8) & express::INITIATE_FUNCTION_RESET != 0)
     }

@@ -49,7 +49,7 @@ pub(super) struct HostDevice {
 }
 
 impl HostDevice {
-    pub fn new(
+    pub(crate) fn new(
         PciDeviceConfig { id, slot, .. }: &PciDeviceConfig,
         backend: Arc<dyn DeviceBackend>,
         is_mediated: bool,
@@ -92,7 +92,7 @@ impl HostDevice {
     }
 
     /// Counts a failure. Only the first of each kind is logged, because the guest can repeat it.
-    pub fn check<T>(&self, what: &'static str, result: Result<T, impl Display>) -> Option<T> {
+    pub(crate) fn check<T>(&self, what: &'static str, result: Result<T, impl Display>) -> Option<T> {
         if let Err(error) = &result {
             self.metrics.errors.add(1);
             if locked(&self.logged_failures).insert(what) {
@@ -112,13 +112,13 @@ impl HostDevice {
     }
 
     /// Applies the guest's command register, without bus mastering once DMA was stopped.
-    pub fn write_command(&self, value: u16, dma: &DmaSpace) -> io::Result<()> {
+    pub(crate) fn write_command(&self, value: u16, dma: &DmaSpace) -> io::Result<()> {
         let _guard = locked(&self.command_lock);
         self.write_word(register::COMMAND, if dma.is_stopped() { value & !command::BUS_MASTER } else { value })
     }
 
     /// The final read also flushes the device's posted writes, because its completion cannot overtake them.
-    pub fn clear_bus_master(&self) -> io::Result<()> {
+    pub(crate) fn clear_bus_master(&self) -> io::Result<()> {
         let _guard = locked(&self.command_lock);
         self.write_word(register::COMMAND, self.read_word(register::COMMAND)? & !command::BUS_MASTER)?;
         match self.read_word(register::COMMAND)? & command::BUS_MASTER {
@@ -128,7 +128,7 @@ impl HostDevice {
     }
 
     /// Leaves the device in D0, without decoding and without DMA.
-    pub fn reset(&self) -> io::Result<()> {
+    pub(crate) fn reset(&self) -> io::Result<()> {
         if let Some(at) = self.capabilities.power_control {
             self.write_word(at, 0)?;
         }

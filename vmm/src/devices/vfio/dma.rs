@@ -34,11 +34,11 @@ pub(super) struct DmaSpace {
 }
 
 impl DmaSpace {
-    pub fn new(iommu: Arc<dyn Iommu>, reserved: Vec<Range<u64>>, has_peers: bool) -> Self {
+    pub(crate) fn new(iommu: Arc<dyn Iommu>, reserved: Vec<Range<u64>>, has_peers: bool) -> Self {
         Self { iommu, reserved, has_peers, state: Mutex::new(DmaState::Idle), mappings: Mutex::default() }
     }
 
-    pub fn mark_active(&self) {
+    pub(crate) fn mark_active(&self) {
         let mut state = locked(&self.state);
         if *state == DmaState::Idle {
             *state = DmaState::Active;
@@ -46,7 +46,7 @@ impl DmaSpace {
     }
 
     /// Rejects bus mastering and new mappings from now on. Returns false, and changes nothing, if the devices are idle.
-    pub fn mark_stopped(&self) -> bool {
+    pub(crate) fn mark_stopped(&self) -> bool {
         let mut state = locked(&self.state);
         if *state == DmaState::Active {
             *state = DmaState::Stopped;
@@ -54,11 +54,11 @@ impl DmaSpace {
         *state == DmaState::Stopped
     }
 
-    pub fn mark_idle(&self) {
+    pub(crate) fn mark_idle(&self) {
         *locked(&self.state) = DmaState::Idle;
     }
 
-    pub fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         *locked(&self.state) == DmaState::Stopped
     }
 
@@ -67,7 +67,7 @@ impl DmaSpace {
     }
 
     /// Pins and maps a range of one RAM region. The machine must call [`unmap_all`](Self::unmap_all) when it stops.
-    pub fn map_ram(&self, memory: &GuestMemory, range: Range<u64>) -> Result<(), PassthroughError> {
+    pub(crate) fn map_ram(&self, memory: &GuestMemory, range: Range<u64>) -> Result<(), PassthroughError> {
         if let Some(&Range { start, end }) = self.reserved_within(&range) {
             return Err(PassthroughError::ReservedRange { start, end });
         }
@@ -83,7 +83,7 @@ impl DmaSpace {
     /// # Safety
     ///
     /// `area` must stay mapped in this process until [`unmap`](Self::unmap).
-    pub unsafe fn map_peer(&self, base: u64, area: &MmapRegion) -> io::Result<bool> {
+    pub(crate) unsafe fn map_peer(&self, base: u64, area: &MmapRegion) -> io::Result<bool> {
         let bytes = area.size() as u64;
         if !self.has_peers || self.reserved_within(&(base..base + bytes)).is_some() {
             return Ok(false);
@@ -107,7 +107,7 @@ impl DmaSpace {
     }
 
     /// Removes the mapping that starts at `iova`, if there is one.
-    pub fn unmap(&self, iova: u64) -> io::Result<()> {
+    pub(crate) fn unmap(&self, iova: u64) -> io::Result<()> {
         let mut mappings = locked(&self.mappings);
         if let Some(bytes) = mappings.get(&iova) {
             self.iommu.unmap(iova, *bytes)?;
@@ -117,7 +117,7 @@ impl DmaSpace {
     }
 
     /// The kernel returns only after the drivers of mediated devices have released their pages.
-    pub fn unmap_all(&self) -> io::Result<()> {
+    pub(crate) fn unmap_all(&self) -> io::Result<()> {
         let mut mappings = locked(&self.mappings);
         while let Some(mapping) = mappings.first_entry() {
             self.iommu.unmap(*mapping.key(), *mapping.get())?;

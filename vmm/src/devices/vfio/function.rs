@@ -45,7 +45,7 @@ struct AreaMapping {
 
 impl VfioFunction {
     /// `gsi` is the INTx line of the device's slot.
-    pub fn new(
+    pub(crate) fn new(
         device: Arc<HostDevice>,
         dma: Arc<DmaSpace>,
         vm: Arc<dyn GuestVm>,
@@ -63,7 +63,7 @@ impl VfioFunction {
     }
 
     /// Resets the emulated registers, and removes the mappings and interrupts.
-    pub fn disconnect(&self) {
+    pub(crate) fn disconnect(&self) {
         let mut state = locked(&self.state);
         state.config.space.reset();
         state.interrupts.reset();

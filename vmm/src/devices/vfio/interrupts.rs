@@ -52,13 +52,13 @@ pub(super) struct Interrupts {
 }
 
 impl Interrupts {
-    pub fn new(device: Arc<HostDevice>, vm: Arc<dyn GuestVm>, sink: Arc<dyn MsiSink>, gsi: u32) -> Self {
+    pub(crate) fn new(device: Arc<HostDevice>, vm: Arc<dyn GuestVm>, sink: Arc<dyn MsiSink>, gsi: u32) -> Self {
         let table = vec![Entry::RESET; device.capabilities.msix.as_ref().map_or(0, |msix| msix.vectors)];
         Self { device, vm, sink, gsi, mode: None, intx: None, vectors: Vec::new(), table }
     }
 
     /// Applies the guest's configuration space.
-    pub fn update(&mut self, space: &ConfigSpace) {
+    pub(crate) fn update(&mut self, space: &ConfigSpace) {
         let wanted = self.wanted_mode(space);
         if wanted != self.mode {
             self.disable();
@@ -71,7 +71,7 @@ impl Interrupts {
     }
 
     /// Disables all interrupts and masks the MSI-X table.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.disable();
         self.table.fill(Entry::RESET);
     }
@@ -165,7 +165,7 @@ impl Interrupts {
     }
 
     /// Sets the bits of pending vectors in `data`, which starts at byte `offset` of the pending bits of `kind`.
-    pub fn add_pending_bits(&mut self, kind: IrqKind, offset: usize, data: &mut [u8]) {
+    pub(crate) fn add_pending_bits(&mut self, kind: IrqKind, offset: usize, data: &mut [u8]) {
         if self.mode.is_some_and(|(enabled, _)| enabled == kind) {
             for (bit, vector) in self.vectors.iter_mut().skip(offset * 8).take(data.len() * 8).enumerate() {
                 data[bit / 8] |= u8::from(vector.poll_pending()) << (bit % 8);
@@ -179,14 +179,14 @@ impl Interrupts {
         (matches!(len, 4 | 8) && at.is_multiple_of(len) && index < self.table.len()).then_some((index, at))
     }
 
-    pub fn read_table(&self, offset: u64, data: &mut [u8]) {
+    pub(crate) fn read_table(&self, offset: u64, data: &mut [u8]) {
         match self.locate(offset, data.len()) {
             Some((index, at)) => data.copy_from_slice(&msix::encode(&self.table[index])[at..at + data.len()]),
             None => data.fill(0xff),
         }
     }
 
-    pub fn write_table(&mut self, space: &ConfigSpace, offset: u64, data: &[u8]) {
+    pub(crate) fn write_table(&mut self, space: &ConfigSpace, offset: u64, data: &[u8]) {
         let Some((index, at)) = self.locate(offset, data.len()) else { return };
         let mut bytes = msix::encode(&self.table[index]);
         bytes[at..at + data.len()].copy_from_slice(data);

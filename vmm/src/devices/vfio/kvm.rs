@@ -26,7 +26,7 @@ pub(super) struct KvmGuest {
 }
 
 impl KvmGuest {
-    pub fn new(vm: &Arc<KvmVm>, groups: &[OwnedFd]) -> io::Result<Self> {
+    pub(crate) fn new(vm: &Arc<KvmVm>, groups: &[OwnedFd]) -> io::Result<Self> {
         let mut request = kvm_create_device { type_: kvm_device_type_KVM_DEV_TYPE_VFIO, fd: 0, flags: 0 };
         let device = vm.fd().create_device(&mut request).map_err(to_io)?;
         for group in groups {

@@ -35,12 +35,12 @@ impl Passthrough {
         Arc::new(Self { devices, dma: Arc::new(dma), groups, functions: Mutex::default() })
     }
 
-    pub fn ids(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &str> {
         self.devices.iter().map(|device| &*device.id)
     }
 
     /// The address space above 4 GiB that the devices' root ports need.
-    pub fn high_bar_bytes(&self) -> u64 {
+    pub(crate) fn high_bar_bytes(&self) -> u64 {
         let window = |device: &Arc<HostDevice>| {
             device.bars.iter().filter(|bar| bar.can_be_above_4g()).map(|bar| bar.size).sum::<u64>()
         };
@@ -48,7 +48,7 @@ impl Passthrough {
     }
 
     /// Resets the devices, maps a new machine's RAM for them, and puts them into their slots.
-    pub fn attach(
+    pub(crate) fn attach(
         &self,
         topology: &mut Topology,
         vm: &Arc<KvmVm>,
@@ -89,7 +89,7 @@ impl Passthrough {
     }
 
     /// Stops the devices and unpins the machine's RAM. Call it after the vCPUs have ended.
-    pub fn detach(&self) {
+    pub(crate) fn detach(&self) {
         let stopped = self.stop_dma();
         std::mem::take(&mut *locked(&self.functions)).iter().for_each(|function| function.disconnect());
         if let Err(error) = stopped.and(self.dma.unmap_all()) {
@@ -101,7 +101,7 @@ impl Passthrough {
 
     /// After a success, no device reaches guest memory again in this machine. Call it once more after the vCPUs have
     /// stopped, because some devices mirror their command register in a BAR.
-    pub fn stop_dma(&self) -> io::Result<()> {
+    pub(crate) fn stop_dma(&self) -> io::Result<()> {
         if !self.dma.mark_stopped() {
             return Ok(());
         }
@@ -115,12 +115,12 @@ impl Passthrough {
     }
 
     /// Whether transfers may have been lost, so that the guest must not continue.
-    pub fn is_dma_stopped(&self) -> bool {
+    pub(crate) fn is_dma_stopped(&self) -> bool {
         self.dma.is_stopped()
     }
 
     /// The counters of each device, by its ID.
-    pub fn metrics(&self) -> Value {
+    pub(crate) fn metrics(&self) -> Value {
         self.devices.iter().map(|device| (device.id.clone(), json!(device.metrics))).collect()
     }
 }

@@ -82,18 +82,18 @@ pub(super) struct Hardware {
 }
 
 impl Hardware {
-    pub fn nvme() -> Self {
+    pub(crate) fn nvme() -> Self {
         let mut config = vec![0; 0x1000];
         CONFIG.iter().for_each(|(at, value)| config[*at..][..4].copy_from_slice(&value.to_le_bytes()));
         Self { config, ..Self::default() }
     }
 
-    pub fn is_bus_master(&self) -> bool {
+    pub(crate) fn is_bus_master(&self) -> bool {
         self.config[4] & 4 != 0
     }
 
     /// A mediated device ignores its command register.
-    pub fn can_dma(&self) -> bool {
+    pub(crate) fn can_dma(&self) -> bool {
         (self.is_mediated || self.is_bus_master()) && !self.iommu.is_empty()
     }
 
@@ -265,7 +265,7 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::with(Hardware::nvme()).unwrap()
     }
 
@@ -293,7 +293,7 @@ impl Bench {
     }
 
     /// Resets the guest, and checks that the old machine leaves nothing behind.
-    pub fn reboot(self) -> Self {
+    pub(crate) fn reboot(self) -> Self {
         self.passthrough.detach();
         {
             let hardware = self.hardware();
@@ -308,33 +308,33 @@ impl Bench {
         locked(&self.kernel.0)
     }
 
-    pub fn address() -> PciAddress {
+    pub(crate) fn address() -> PciAddress {
         PciAddress::new(1, 0, 0).unwrap()
     }
 
-    pub fn read(&self, register: u16) -> u32 {
+    pub(crate) fn read(&self, register: u16) -> u32 {
         let mut data = [0; 4];
         self.bus.config_read(Self::address(), register, &mut data);
         u32::from_le_bytes(data)
     }
 
-    pub fn write(&self, register: u16, value: u32) {
+    pub(crate) fn write(&self, register: u16, value: u32) {
         self.bus.config_write(Self::address(), register, &value.to_le_bytes());
     }
 
-    pub fn enabled(self) -> Self {
+    pub(crate) fn enabled(self) -> Self {
         SETUP.iter().for_each(|(register, value)| self.write(*register, *value));
         self
     }
 
-    pub fn raise(&self, vector: usize) {
+    pub(crate) fn raise(&self, vector: usize) {
         if let Some(Some(trigger)) = self.hardware().triggers.get(vector) {
             trigger.write(1).unwrap();
         }
     }
 
     /// The messages that KVM would have injected since the last call.
-    pub fn delivered(&self) -> Vec<(u64, u32)> {
+    pub(crate) fn delivered(&self) -> Vec<(u64, u32)> {
         let take = |route: Arc<FakeRoute>| locked(&route.message).filter(|_| route.irqfd.read().is_ok());
         self.hardware().routes.iter().filter_map(Weak::upgrade).filter_map(take).collect()
     }

@@ -116,7 +116,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub fn new(memory: Arc<MmapRegion>, space: ConfigSpace) -> Self {
+    pub(crate) fn new(memory: Arc<MmapRegion>, space: ConfigSpace) -> Self {
         Self {
             memory,
             registers: Mutex::new(Registers::new(space)),
@@ -126,7 +126,7 @@ impl Shared {
     }
 
     /// Writes to the framebuffer on the guest's behalf.
-    pub fn write(&self, offset: usize, data: &[u8]) {
+    pub(crate) fn write(&self, offset: usize, data: &[u8]) {
         if let Ok(memory) = self.memory.get_slice(offset, data.len()) {
             memory.copy_from(data);
             self.own_writes.fetch_add(1, Ordering::SeqCst);
@@ -134,7 +134,7 @@ impl Shared {
     }
 
     /// The planes' bytes at an address. They are the start of the framebuffer.
-    pub fn word(&self, address: u16) -> u32 {
+    pub(crate) fn word(&self, address: u16) -> u32 {
         let place = usize::from(address) * size_of::<u32>();
         self.memory.get_ref::<u32>(place).map_or(0, |word| word.load())
     }
@@ -148,7 +148,7 @@ pub(super) struct Registers {
 }
 
 impl Registers {
-    pub fn new(space: ConfigSpace) -> Self {
+    pub(crate) fn new(space: ConfigSpace) -> Self {
         let (modes, vga) = (ModeRegisters::default(), VgaRegisters::default());
         let mode = current_mode(&modes, &vga, 1);
         Self { space, modes, vga, mode }
@@ -156,7 +156,7 @@ impl Registers {
 
     /// Recomputes the mode after a register write. `redrawn` means that pixels changed other than by direct guest
     /// writes.
-    pub fn refresh(&mut self, redrawn: bool) {
+    pub(crate) fn refresh(&mut self, redrawn: bool) {
         let generation = self.mode.generation;
         if redrawn || current_mode(&self.modes, &self.vga, generation) != self.mode {
             self.mode = current_mode(&self.modes, &self.vga, generation + 1);
@@ -164,7 +164,7 @@ impl Registers {
     }
 
     /// The palette has changed.
-    pub fn recolour(&mut self) {
+    pub(crate) fn recolour(&mut self) {
         let is_used = match self.mode.source {
             Source::Linear(linear) => linear.format == PixelFormat::Indexed8,
             Source::Text(_) => false,
@@ -174,7 +174,7 @@ impl Registers {
     }
 
     /// Records a change to planes that may be displayed.
-    pub fn redraw(&mut self) {
+    pub(crate) fn redraw(&mut self) {
         self.mode.generation += 1;
     }
 }

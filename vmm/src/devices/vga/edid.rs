@@ -148,7 +148,7 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub fn read_edid(&mut self, offset: u64, data: &mut [u8]) {
+    pub(crate) fn read_edid(&mut self, offset: u64, data: &mut [u8]) {
         if offset == 0 {
             self.latched_edid = None;
         }

@@ -8,22 +8,22 @@ use serde::{Deserialize, Serialize};
 
 /// Offsets from 0x3C0.
 mod port {
-    pub const ATTRIBUTE: u16 = 0x00;
-    pub const ATTRIBUTE_READ: u16 = 0x01;
-    pub const MISC_WRITE: u16 = 0x02;
-    pub const SEQUENCER_INDEX: u16 = 0x04;
-    pub const SEQUENCER: u16 = 0x05;
-    pub const PALETTE_MASK: u16 = 0x06;
-    pub const PALETTE_READ_INDEX: u16 = 0x07;
-    pub const PALETTE_WRITE_INDEX: u16 = 0x08;
-    pub const PALETTE: u16 = 0x09;
-    pub const FEATURE_READ: u16 = 0x0a;
-    pub const MISC_READ: u16 = 0x0c;
-    pub const GRAPHICS_INDEX: u16 = 0x0e;
-    pub const GRAPHICS: u16 = 0x0f;
-    pub const CRT_INDEX: u16 = 0x14;
-    pub const CRT: u16 = 0x15;
-    pub const STATUS: u16 = 0x1a;
+    pub(crate) const ATTRIBUTE: u16 = 0x00;
+    pub(crate) const ATTRIBUTE_READ: u16 = 0x01;
+    pub(crate) const MISC_WRITE: u16 = 0x02;
+    pub(crate) const SEQUENCER_INDEX: u16 = 0x04;
+    pub(crate) const SEQUENCER: u16 = 0x05;
+    pub(crate) const PALETTE_MASK: u16 = 0x06;
+    pub(crate) const PALETTE_READ_INDEX: u16 = 0x07;
+    pub(crate) const PALETTE_WRITE_INDEX: u16 = 0x08;
+    pub(crate) const PALETTE: u16 = 0x09;
+    pub(crate) const FEATURE_READ: u16 = 0x0a;
+    pub(crate) const MISC_READ: u16 = 0x0c;
+    pub(crate) const GRAPHICS_INDEX: u16 = 0x0e;
+    pub(crate) const GRAPHICS: u16 = 0x0f;
+    pub(crate) const CRT_INDEX: u16 = 0x14;
+    pub(crate) const CRT: u16 = 0x15;
+    pub(crate) const STATUS: u16 = 0x1a;
 }
 
 pub mod sequencer {

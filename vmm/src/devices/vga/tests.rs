@@ -12,7 +12,7 @@ use crate::pci::{PciError, PciFunction};
 
 /// Records where the framebuffer was mapped.
 #[derive(Default)]
-pub struct Places(Mutex<Vec<Option<u64>>>);
+pub(crate) struct Places(Mutex<Vec<Option<u64>>>);
 
 impl FramebufferSlot for Places {
     fn place(&self, base: Option<u64>) {

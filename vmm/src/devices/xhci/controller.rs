@@ -18,25 +18,25 @@ use crate::vnc::input::PointerEvent;
 
 /// Bits of the command register.
 mod command {
-    pub const RUN: u32 = 1 << 0;
-    pub const RESET: u32 = 1 << 1;
-    pub const INTERRUPTS: u32 = 1 << 2;
-    pub const SAVE: u32 = 1 << 8;
-    pub const RESTORE: u32 = 1 << 9;
+    pub(crate) const RUN: u32 = 1 << 0;
+    pub(crate) const RESET: u32 = 1 << 1;
+    pub(crate) const INTERRUPTS: u32 = 1 << 2;
+    pub(crate) const SAVE: u32 = 1 << 8;
+    pub(crate) const RESTORE: u32 = 1 << 9;
     /// Run, interrupts, and two bits that are only stored for the driver.
-    pub const KEPT: u32 = 0xc0d;
+    pub(crate) const KEPT: u32 = 0xc0d;
 }
 
 /// Bits of the status register.
 mod status {
-    pub const HALTED: u32 = 1 << 0;
-    pub const EVENT: u32 = 1 << 3;
-    pub const PORT_CHANGED: u32 = 1 << 4;
-    pub const NOT_RESTORED: u32 = 1 << 10;
-    pub const CONTROLLER_ERROR: u32 = 1 << 12;
+    pub(crate) const HALTED: u32 = 1 << 0;
+    pub(crate) const EVENT: u32 = 1 << 3;
+    pub(crate) const PORT_CHANGED: u32 = 1 << 4;
+    pub(crate) const NOT_RESTORED: u32 = 1 << 10;
+    pub(crate) const CONTROLLER_ERROR: u32 = 1 << 12;
     /// The write-1-to-clear bits.
-    pub const CLEARED: u32 = EVENT | PORT_CHANGED | NOT_RESTORED;
-    pub const ALL: u32 = CLEARED | CONTROLLER_ERROR;
+    pub(crate) const CLEARED: u32 = EVENT | PORT_CHANGED | NOT_RESTORED;
+    pub(crate) const ALL: u32 = CLEARED | CONTROLLER_ERROR;
 }
 
 /// Bits of the command ring's register.

@@ -10,13 +10,13 @@ use crate::memory::GuestMemory;
 
 /// Register offsets within the interrupter.
 mod register {
-    pub const MANAGEMENT: u64 = 0x00;
-    pub const MODERATION: u64 = 0x04;
-    pub const TABLE_ENTRIES: u64 = 0x08;
-    pub const TABLE: u64 = 0x10;
-    pub const TABLE_HIGH: u64 = 0x14;
-    pub const DEQUEUE: u64 = 0x18;
-    pub const DEQUEUE_HIGH: u64 = 0x1c;
+    pub(crate) const MANAGEMENT: u64 = 0x00;
+    pub(crate) const MODERATION: u64 = 0x04;
+    pub(crate) const TABLE_ENTRIES: u64 = 0x08;
+    pub(crate) const TABLE: u64 = 0x10;
+    pub(crate) const TABLE_HIGH: u64 = 0x14;
+    pub(crate) const DEQUEUE: u64 = 0x18;
+    pub(crate) const DEQUEUE_HIGH: u64 = 0x1c;
 }
 
 const IS_PENDING: u32 = 1 << 0;

@@ -29,18 +29,18 @@ pub(super) struct HostSlot {
 }
 
 impl HostSlot {
-    pub fn release_device(&mut self) {
+    pub(crate) fn release_device(&mut self) {
         if let Some(device) = self.device.take() {
             device.abandon(|_| true);
         }
     }
 
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.pipes.keys().all(|number| (CONTROL..=LAST_ENDPOINT).contains(number))
     }
 
     /// Disables the endpoints with these context flags.
-    pub fn drop_pipes(&mut self, flags: u32, output: &Contexts) -> Result<(), Fault> {
+    pub(crate) fn drop_pipes(&mut self, flags: u32, output: &Contexts) -> Result<(), Fault> {
         for number in flagged_endpoints(flags) {
             if self.pipes.remove(&number).is_some() {
                 self.device.iter().for_each(|device| device.abandon(|pipe| pipe == number));

@@ -11,19 +11,19 @@ use crate::devices::usb::host::{Speed, Transfer, TransferStatus};
 use crate::memory::GuestMemory;
 
 /// Context indexes: the default pipe, and both directions of endpoint 1.
-pub const EP0: u8 = 1;
-pub const OUT: u8 = 2;
-pub const IN: u8 = 3;
-pub const IDT: u32 = 1 << 6;
-pub const PORT_RESET: u32 = 1 << 4;
-pub const PORT_CHANGES: u32 = 0x7f << 17;
+pub(crate) const EP0: u8 = 1;
+pub(crate) const OUT: u8 = 2;
+pub(crate) const IN: u8 = 3;
+pub(crate) const IDT: u32 = 1 << 6;
+pub(crate) const PORT_RESET: u32 = 1 << 4;
+pub(crate) const PORT_CHANGES: u32 = 0x7f << 17;
 const OUT_RING: u64 = 0xa000;
 
-pub fn normal(address: u64, bytes: u32, flags: u32) -> Trb {
+pub(crate) fn normal(address: u64, bytes: u32, flags: u32) -> Trb {
     Trb::new(kind::NORMAL, address, bytes, flags)
 }
 
-pub struct HostFixture {
+pub(crate) struct HostFixture {
     pub guest: Guest,
     pub ports: Arc<UsbPorts>,
     pub device: FakeDevice,
@@ -32,25 +32,25 @@ pub struct HostFixture {
 }
 
 impl HostFixture {
-    pub fn new(memory: GuestMemory, speed: Speed) -> Self {
+    pub(crate) fn new(memory: GuestMemory, speed: Speed) -> Self {
         let (ports, device) = (Arc::<UsbPorts>::default(), FakeDevice::new(speed));
         let session = ports.attach_without_thread(1, device.clone()).unwrap();
         Self { guest: Self::machine(memory, &ports), ports, device, session, out: DriverRing::new(OUT_RING) }
     }
 
-    pub fn machine(memory: GuestMemory, ports: &Arc<UsbPorts>) -> Guest {
+    pub(crate) fn machine(memory: GuestMemory, ports: &Arc<UsbPorts>) -> Guest {
         let guest = Guest::with(memory);
         guest.xhci.add_host_ports(ports).unwrap();
         guest
     }
 
-    pub fn replace_device(&mut self, speed: Speed) {
+    pub(crate) fn replace_device(&mut self, speed: Speed) {
         self.device = FakeDevice::new(speed);
         self.session = self.ports.attach_without_thread(1, self.device.clone()).unwrap();
         self.guest.xhci.step_here();
     }
 
-    pub fn detach_and_migrate(&mut self) {
+    pub(crate) fn detach_and_migrate(&mut self) {
         self.ports.detach(1).unwrap();
         self.guest = self.guest.moved_to(Self::machine(self.guest.memory.clone(), &self.ports));
     }
@@ -59,19 +59,19 @@ impl HostFixture {
         if self.device.speed == Speed::Super { 7 } else { 2 }
     }
 
-    pub fn portsc(&self) -> u64 {
+    pub(crate) fn portsc(&self) -> u64 {
         PORTSC + u64::from(self.root_port() - 1) * 16
     }
 
     /// Runs the device's thread, the controller's, and the device's again.
-    pub fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         while self.session.step().unwrap() {}
         self.guest.xhci.step_here();
         while self.session.step().unwrap() {}
     }
 
     /// Resets the controller, and sets up the device in slot 1 with two bulk endpoints.
-    pub fn enumerate(&mut self) {
+    pub(crate) fn enumerate(&mut self) {
         self.guest.start();
         self.guest.put(OUT_RING, &[0; 0x400]);
         self.out = DriverRing::new(OUT_RING);
@@ -89,7 +89,7 @@ impl HostFixture {
         self.run();
     }
 
-    pub fn ring(&mut self, pipe: u8) -> &mut DriverRing {
+    pub(crate) fn ring(&mut self, pipe: u8) -> &mut DriverRing {
         match pipe {
             EP0 => &mut self.guest.control,
             OUT => &mut self.out,
@@ -98,7 +98,7 @@ impl HostFixture {
     }
 
     /// Queues TRBs and rings the doorbell. Returns their addresses.
-    pub fn queue(&mut self, pipe: u8, trbs: &[Trb]) -> Vec<u64> {
+    pub(crate) fn queue(&mut self, pipe: u8, trbs: &[Trb]) -> Vec<u64> {
         let memory = self.guest.memory.clone();
         let addresses = trbs.iter().map(|trb| self.ring(pipe).put(&memory, *trb)).collect();
         self.guest.write(DOORBELLS + 4, pipe.into());
@@ -106,7 +106,7 @@ impl HostFixture {
     }
 
     /// Queues a command for slot 1 without waiting for it. Returns its address.
-    pub fn command(&mut self, kind: u32, pipe: u8, parameter: u64) -> u64 {
+    pub(crate) fn command(&mut self, kind: u32, pipe: u8, parameter: u64) -> u64 {
         let trb = Trb::new(kind, parameter, 0, 1 << 24 | u32::from(pipe) << 16);
         let at = self.guest.commands.put(&self.guest.memory, trb);
         self.guest.write(DOORBELLS, 0);
@@ -114,7 +114,7 @@ impl HostFixture {
     }
 
     /// Ends the pipe's transfer, and returns it as the device received it.
-    pub fn respond(&mut self, pipe: u8, status: TransferStatus, data: &[u8]) -> Option<Transfer> {
+    pub(crate) fn respond(&mut self, pipe: u8, status: TransferStatus, data: &[u8]) -> Option<Transfer> {
         self.run();
         let transfer = self.device.state().respond(pipe, status, data);
         self.run();
@@ -122,11 +122,11 @@ impl HostFixture {
     }
 
     /// The code, parameter and length of each new event.
-    pub fn events(&mut self) -> Vec<(u32, u64, u32)> {
+    pub(crate) fn events(&mut self) -> Vec<(u32, u64, u32)> {
         self.guest.events().iter().map(|event| (event.code, event.parameter, event.left)).collect()
     }
 
-    pub fn assert_reads(&mut self) {
+    pub(crate) fn assert_reads(&mut self) {
         self.guest.put(BUFFER, &[0; 4]);
         let at = self.queue(IN, &[normal(BUFFER, 4, IOC)]);
         self.respond(IN, TransferStatus::Completed, b"data");

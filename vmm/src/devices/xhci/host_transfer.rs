@@ -35,16 +35,16 @@ pub(super) struct HostPipe {
 }
 
 impl HostPipe {
-    pub fn new(endpoint: Endpoint, is_control: bool, max_packet: u16) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, is_control: bool, max_packet: u16) -> Self {
         Self { endpoint, is_control, max_packet, transferred: 0, has_failed: false }
     }
 
-    pub fn fail(&mut self) {
+    pub(crate) fn fail(&mut self) {
         self.has_failed = true;
     }
 
     /// Called when the dequeue pointer moves.
-    pub fn clear_progress(&mut self) {
+    pub(crate) fn clear_progress(&mut self) {
         (self.transferred, self.has_failed) = (0, false);
     }
 
@@ -59,7 +59,7 @@ impl HostPipe {
     }
 
     /// The event that reports the progress of a stopped TD to the driver.
-    pub fn stopped_event(
+    pub(crate) fn stopped_event(
         &self,
         pipe: Pipe,
         memory: &GuestMemory,

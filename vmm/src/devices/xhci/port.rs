@@ -17,32 +17,32 @@ pub const PORTS: u8 = 2;
 pub(super) const HOST_PORTS: RangeInclusive<u8> = 1..=USB_PORTS;
 
 mod bit {
-    pub const CONNECTED: u32 = 1 << 0;
-    pub const ENABLED: u32 = 1 << 1;
-    pub const RESET: u32 = 1 << 4;
-    pub const POWERED: u32 = 1 << 9;
-    pub const LINK_SHIFT: u32 = 5;
-    pub const SPEED_SHIFT: u32 = 10;
-    pub const HIGH_SPEED: u32 = 3 << SPEED_SHIFT;
-    pub const WRITES_LINK: u32 = 1 << 16;
-    pub const CONNECTION_CHANGED: u32 = 1 << 17;
-    pub const WARM_RESET_ENDED: u32 = 1 << 19;
-    pub const RESET_ENDED: u32 = 1 << 21;
-    pub const LINK_CHANGED: u32 = 1 << 22;
-    pub const CHANGES: u32 = 0x7f << 17;
+    pub(crate) const CONNECTED: u32 = 1 << 0;
+    pub(crate) const ENABLED: u32 = 1 << 1;
+    pub(crate) const RESET: u32 = 1 << 4;
+    pub(crate) const POWERED: u32 = 1 << 9;
+    pub(crate) const LINK_SHIFT: u32 = 5;
+    pub(crate) const SPEED_SHIFT: u32 = 10;
+    pub(crate) const HIGH_SPEED: u32 = 3 << SPEED_SHIFT;
+    pub(crate) const WRITES_LINK: u32 = 1 << 16;
+    pub(crate) const CONNECTION_CHANGED: u32 = 1 << 17;
+    pub(crate) const WARM_RESET_ENDED: u32 = 1 << 19;
+    pub(crate) const RESET_ENDED: u32 = 1 << 21;
+    pub(crate) const LINK_CHANGED: u32 = 1 << 22;
+    pub(crate) const CHANGES: u32 = 0x7f << 17;
     /// Which changes would wake a sleeping machine.
-    pub const WAKES: u32 = 7 << 25;
-    pub const WARM_RESET: u32 = 1 << 31;
+    pub(crate) const WAKES: u32 = 7 << 25;
+    pub(crate) const WARM_RESET: u32 = 1 << 31;
 }
 
 /// Link states.
 mod link {
-    pub const IN_USE: u32 = 0;
-    pub const SUSPENDED: u32 = 3;
-    pub const DISABLED: u32 = 4;
-    pub const RX_DETECT: u32 = 5;
+    pub(crate) const IN_USE: u32 = 0;
+    pub(crate) const SUSPENDED: u32 = 3;
+    pub(crate) const DISABLED: u32 = 4;
+    pub(crate) const RX_DETECT: u32 = 5;
     /// USB 2: connected, but not reset yet.
-    pub const POLLING: u32 = 7;
+    pub(crate) const POLLING: u32 = 7;
 }
 
 /// The register of a port without a device.
@@ -136,7 +136,7 @@ impl Default for HostPort {
 }
 
 impl HostPort {
-    pub fn read(&self) -> u32 {
+    pub(crate) fn read(&self) -> u32 {
         match self.speed {
             Some(speed) => self.status.read() & !bit::HIGH_SPEED | (speed as u32) << bit::SPEED_SHIFT,
             None => EMPTY_PORT | self.status.changes | self.status.wakes,
@@ -144,7 +144,7 @@ impl HostPort {
     }
 
     /// True when the device was reset. The physical reset follows, and delays the next transfer.
-    pub fn write(&mut self, mut value: u32) -> bool {
+    pub(crate) fn write(&mut self, mut value: u32) -> bool {
         let Some(speed) = self.speed else {
             self.status.write(value & (bit::CHANGES | bit::WAKES));
             self.connect();
@@ -167,7 +167,7 @@ impl HostPort {
     }
 
     /// Replaces the device. Returns false if it is the same.
-    pub fn plug(&mut self, device: Option<Arc<DeviceLink>>) -> bool {
+    pub(crate) fn plug(&mut self, device: Option<Arc<DeviceLink>>) -> bool {
         if self.device == device {
             return false;
         }
@@ -195,13 +195,13 @@ impl HostPort {
     }
 
     /// Handles a controller reset, which keeps the device.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         let device = std::mem::take(self).device;
         self.plug(device);
         self.status.has_news = false;
     }
 
-    pub fn enabled_device(&self) -> Option<Arc<DeviceLink>> {
+    pub(crate) fn enabled_device(&self) -> Option<Arc<DeviceLink>> {
         self.device.clone().filter(|_| self.speed.is_some() && self.status.is_enabled)
     }
 }

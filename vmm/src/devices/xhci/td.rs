@@ -35,7 +35,7 @@ pub(super) struct Td {
 
 impl Td {
     /// Returns the next TD, if the driver has submitted all of it.
-    pub fn read(
+    pub(crate) fn read(
         ring: &mut Ring,
         pipe: Pipe,
         is_control: bool,
@@ -69,12 +69,12 @@ impl Td {
     }
 
     /// The position of the first TRB, past any Link TRB before it.
-    pub fn start(&self) -> Ring {
+    pub(crate) fn start(&self) -> Ring {
         let (at, trb) = self.trbs[0];
         Ring { next: at, cycle: trb.has(flag::CYCLE) }
     }
 
-    pub fn is_in(&self) -> bool {
+    pub(crate) fn is_in(&self) -> bool {
         match self.kind {
             TdKind::Control([request_type, ..]) => request_type & DIRECTION_IN != 0,
             _ => self.pipe.1 & 1 != 0,
@@ -85,7 +85,7 @@ impl Td {
         self.trbs.iter().filter_map(|(_, trb)| Some((*trb, trb.buffer_bytes()?)))
     }
 
-    pub fn bytes(&self) -> u32 {
+    pub(crate) fn bytes(&self) -> u32 {
         self.buffers().map(|(_, bytes)| bytes).sum()
     }
 
@@ -100,7 +100,7 @@ impl Td {
         })
     }
 
-    pub fn gather(&self, offset: u32, data: &mut [u8], memory: &GuestMemory) -> Result<(), Fault> {
+    pub(crate) fn gather(&self, offset: u32, data: &mut [u8], memory: &GuestMemory) -> Result<(), Fault> {
         for (trb, skipped, range) in self.segments(offset, data.len()) {
             if trb.has(IMMEDIATE) {
                 let bytes = trb.parameter.to_le_bytes().into_iter().skip(skipped as usize);
@@ -113,7 +113,7 @@ impl Td {
         Ok(())
     }
 
-    pub fn scatter(&self, offset: u32, data: &[u8], memory: &GuestMemory) -> Result<(), Fault> {
+    pub(crate) fn scatter(&self, offset: u32, data: &[u8], memory: &GuestMemory) -> Result<(), Fault> {
         self.segments(offset, data.len()).try_for_each(|(trb, skipped, range)| {
             store(memory, trb.parameter.wrapping_add(skipped.into()), &data[range])
         })
@@ -121,7 +121,7 @@ impl Td {
 
     /// The events of a TD that ended without an error. A short packet is reported once by address, and once by the next
     /// Event Data TRB (4.10.1.1).
-    pub fn completion_events(&self, transferred: u32) -> Vec<Trb> {
+    pub(crate) fn completion_events(&self, transferred: u32) -> Vec<Trb> {
         let mut events = Vec::new();
         let (mut left, mut accumulated) = (transferred, 0);
         let (mut is_short, mut reported_address, mut reported_data) = (false, false, false);
@@ -150,7 +150,7 @@ impl Td {
     }
 
     /// The event of a TD that was halted or stopped, at the TRB that was in progress.
-    pub fn error_event(&self, code: CompletionCode, transferred: u32) -> Trb {
+    pub(crate) fn error_event(&self, code: CompletionCode, transferred: u32) -> Trb {
         let (mut left, mut position) = (transferred, (self.trbs[0].0, 0));
         for (at, trb) in &self.trbs {
             let status_stage = (trb.kind() == kind::STATUS_STAGE).then_some(0);

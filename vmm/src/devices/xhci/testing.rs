@@ -14,70 +14,70 @@ use crate::pci::PciFunction;
 use crate::virtio::testing::guest_memory;
 use crate::vnc::input::{Buttons, PointerEvent};
 
-pub const USBCMD: u64 = 0x40;
-pub const USBSTS: u64 = 0x44;
-pub const CRCR: u64 = 0x58;
-pub const DCBAAP: u64 = 0x70;
-pub const CONFIG: u64 = 0x78;
-pub const PORTSC: u64 = 0x440;
-pub const IMAN: u64 = 0x1020;
-pub const ERSTSZ: u64 = 0x1028;
-pub const ERSTBA: u64 = 0x1030;
-pub const ERDP: u64 = 0x1038;
-pub const DOORBELLS: u64 = 0x2000;
+pub(crate) const USBCMD: u64 = 0x40;
+pub(crate) const USBSTS: u64 = 0x44;
+pub(crate) const CRCR: u64 = 0x58;
+pub(crate) const DCBAAP: u64 = 0x70;
+pub(crate) const CONFIG: u64 = 0x78;
+pub(crate) const PORTSC: u64 = 0x440;
+pub(crate) const IMAN: u64 = 0x1020;
+pub(crate) const ERSTSZ: u64 = 0x1028;
+pub(crate) const ERSTBA: u64 = 0x1030;
+pub(crate) const ERDP: u64 = 0x1038;
+pub(crate) const DOORBELLS: u64 = 0x2000;
 
-pub const RUN: u32 = 1;
-pub const RESET: u32 = 2;
-pub const INTE: u32 = 4;
-pub const HALTED: u32 = 1;
-pub const EINT: u32 = 8;
-pub const HCE: u32 = 1 << 12;
+pub(crate) const RUN: u32 = 1;
+pub(crate) const RESET: u32 = 2;
+pub(crate) const INTE: u32 = 4;
+pub(crate) const HALTED: u32 = 1;
+pub(crate) const EINT: u32 = 8;
+pub(crate) const HCE: u32 = 1 << 12;
 
 /// Guest addresses of the driver's structures.
-pub const DEVICES: u64 = 0x1000;
-pub const COMMANDS: u64 = 0x2000;
-pub const TABLE: u64 = 0x3000;
-pub const EVENTS: u64 = 0x4000;
-pub const EVENT_ENTRIES: u32 = 16;
-pub const INPUT: u64 = 0x5000;
-pub const OUTPUT: u64 = 0x6000;
-pub const CONTROL_RING: u64 = 0x8000;
-pub const REPORT_RING: u64 = 0x9000;
-pub const BUFFER: u64 = 0x1_0000;
+pub(crate) const DEVICES: u64 = 0x1000;
+pub(crate) const COMMANDS: u64 = 0x2000;
+pub(crate) const TABLE: u64 = 0x3000;
+pub(crate) const EVENTS: u64 = 0x4000;
+pub(crate) const EVENT_ENTRIES: u32 = 16;
+pub(crate) const INPUT: u64 = 0x5000;
+pub(crate) const OUTPUT: u64 = 0x6000;
+pub(crate) const CONTROL_RING: u64 = 0x8000;
+pub(crate) const REPORT_RING: u64 = 0x9000;
+pub(crate) const BUFFER: u64 = 0x1_0000;
 /// The size of every ring that the driver fills, including the link TRB.
-pub const ENTRIES: u64 = 16;
+pub(crate) const ENTRIES: u64 = 16;
 
-pub const SUCCESS: u32 = 1;
-pub const TRB_ERROR: u32 = 5;
-pub const STALL: u32 = 6;
-pub const SHORT_PACKET: u32 = 13;
-pub const CONTEXT_STATE: u32 = 19;
-pub const COMMANDS_STOPPED: u32 = 24;
-pub const STOPPED: u32 = 26;
+pub(crate) const SUCCESS: u32 = 1;
+pub(crate) const TRB_ERROR: u32 = 5;
+pub(crate) const STALL: u32 = 6;
+pub(crate) const SHORT_PACKET: u32 = 13;
+pub(crate) const CONTEXT_STATE: u32 = 19;
+pub(crate) const COMMANDS_STOPPED: u32 = 24;
+pub(crate) const STOPPED: u32 = 26;
 
-pub const IOC: u32 = flag::INTERRUPT;
-pub const ISP: u32 = flag::SHORT;
-pub const CHAIN: u32 = flag::CHAIN;
+pub(crate) const IOC: u32 = flag::INTERRUPT;
+pub(crate) const ISP: u32 = flag::SHORT;
+pub(crate) const CHAIN: u32 = flag::CHAIN;
 
 /// A ring as its driver sees it.
 #[derive(Debug, Clone, Copy)]
-pub struct DriverRing {
+pub(crate) struct DriverRing {
     pub base: u64,
     next: u64,
     cycle: bool,
 }
 
 impl DriverRing {
-    pub fn new(base: u64) -> Self {
+    pub(crate) fn new(base: u64) -> Self {
         Self { base, next: 0, cycle: true }
     }
 
     /// The address of the next TRB, with the cycle bit.
-    pub fn pointer(&self) -> u64 {
+    pub(crate) fn pointer(&self) -> u64 {
         (self.base + self.next * 16) | u64::from(self.cycle)
     }
 
-    pub fn put(&mut self, memory: &GuestMemory, trb: Trb) -> u64 {
+    pub(crate) fn put(&mut self, memory: &GuestMemory, trb: Trb) -> u64 {
         let at = self.base + self.next * 16;
         trb.store(memory, at, self.cycle).unwrap();
         self.next += 1;
@@ -92,7 +92,7 @@ impl DriverRing {
 
 /// An event as the driver decodes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Event {
+pub(crate) struct Event {
     pub kind: u32,
     pub code: u32,
     pub slot: u8,
@@ -102,7 +102,7 @@ pub struct Event {
     pub left: u32,
 }
 
-pub struct Guest {
+pub(crate) struct Guest {
     pub xhci: Arc<Xhci>,
     pub memory: GuestMemory,
     pub gate: Arc<RunGate>,
@@ -115,11 +115,11 @@ pub struct Guest {
 
 impl Guest {
     #[cfg(test)]
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::with(guest_memory())
     }
 
-    pub fn with(memory: GuestMemory) -> Self {
+    pub(crate) fn with(memory: GuestMemory) -> Self {
         let (gate, msi) = (RunGate::new(), FakeMsi::new());
         let xhci = Xhci::without_thread(memory.clone(), &*msi, gate.clone()).unwrap();
         let vectors = msi.function(0).unwrap();
@@ -128,11 +128,11 @@ impl Guest {
     }
 
     /// Migrates the guest, with its memory and driver, to a new controller.
-    pub fn moved(self) -> Self {
+    pub(crate) fn moved(self) -> Self {
         self.moved_to(Self::with(self.memory.clone()))
     }
 
-    pub fn moved_to(&self, target: Self) -> Self {
+    pub(crate) fn moved_to(&self, target: Self) -> Self {
         let saved = self.xhci.save().unwrap().to_string();
         let Self { commands, control, reports, event, .. } = *self;
         let new = Self { commands, control, reports, event, ..target };
@@ -140,43 +140,43 @@ impl Guest {
         new
     }
 
-    pub fn read(&self, register: u64) -> u32 {
+    pub(crate) fn read(&self, register: u64) -> u32 {
         let mut data = [0; 4];
         self.xhci.bar_read(0, register, &mut data);
         u32::from_le_bytes(data)
     }
 
-    pub fn write(&self, register: u64, value: u32) {
+    pub(crate) fn write(&self, register: u64, value: u32) {
         self.xhci.bar_write(0, register, &value.to_le_bytes());
     }
 
-    pub fn write_64(&self, register: u64, value: u64) {
+    pub(crate) fn write_64(&self, register: u64, value: u64) {
         self.xhci.bar_write(0, register, &value.to_le_bytes());
     }
 
-    pub fn bytes(&self, at: u64, len: usize) -> Vec<u8> {
+    pub(crate) fn bytes(&self, at: u64, len: usize) -> Vec<u8> {
         let mut bytes = vec![0; len];
         self.memory.read_slice(&mut bytes, GuestAddress(at)).unwrap();
         bytes
     }
 
-    pub fn put(&self, at: u64, bytes: &[u8]) {
+    pub(crate) fn put(&self, at: u64, bytes: &[u8]) {
         self.memory.write_slice(bytes, GuestAddress(at)).unwrap();
     }
 
-    pub fn put_words(&self, at: u64, words: &[u32]) {
+    pub(crate) fn put_words(&self, at: u64, words: &[u32]) {
         self.put(at, &words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<_>>());
     }
 
-    pub fn word(&self, at: u64) -> u32 {
+    pub(crate) fn word(&self, at: u64) -> u32 {
         self.memory.read_obj(GuestAddress(at)).unwrap()
     }
 
-    pub fn interrupts(&self) -> u64 {
+    pub(crate) fn interrupts(&self) -> u64 {
         self.vectors.vector(0).unwrap().delivered
     }
 
-    pub fn enable_msi(&self) {
+    pub(crate) fn enable_msi(&self) {
         let mut at = [0];
         self.xhci.config_read(0x34, &mut at);
         let at = u16::from(at[0]);
@@ -187,7 +187,7 @@ impl Guest {
     }
 
     /// Resets the controller, sets up its memory, and starts it with interrupts enabled.
-    pub fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         self.write(USBCMD, 0);
         self.write(USBCMD, RESET);
         assert_eq!((self.read(USBCMD), self.read(USBSTS)), (0, HALTED), "the reset has ended");
@@ -209,7 +209,7 @@ impl Guest {
     }
 
     /// Returns the unread events without updating the dequeue pointer.
-    pub fn peek(&mut self) -> Vec<Event> {
+    pub(crate) fn peek(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         loop {
             let (next, cycle) = self.event;
@@ -223,12 +223,12 @@ impl Guest {
         }
     }
 
-    pub fn has_read(&self) {
+    pub(crate) fn has_read(&self) {
         self.write_64(ERDP, (EVENTS + u64::from(self.event.0) * 16) | 8);
     }
 
     /// Reads and acknowledges the events, like an interrupt handler.
-    pub fn events(&mut self) -> Vec<Event> {
+    pub(crate) fn events(&mut self) -> Vec<Event> {
         self.write(USBSTS, EINT);
         let events = self.peek();
         self.has_read();
@@ -236,7 +236,7 @@ impl Guest {
     }
 
     /// Sends a command. Returns its completion code and slot.
-    pub fn command(&mut self, kind: u32, parameter: u64, control: u32) -> (u32, u8) {
+    pub(crate) fn command(&mut self, kind: u32, parameter: u64, control: u32) -> (u32, u8) {
         let at = self.commands.put(&self.memory, Trb::new(kind, parameter, 0, control));
         self.write(DOORBELLS, 0);
         let completion = self.events().into_iter().find(|event| event.kind == kind::COMMAND_COMPLETION).unwrap();
@@ -245,7 +245,7 @@ impl Guest {
     }
 
     /// Writes an input context with these flags and the current ring positions of both endpoints.
-    pub fn prepare_input(&self, drop: u32, add: u32) {
+    pub(crate) fn prepare_input(&self, drop: u32, add: u32) {
         self.put(INPUT, &[0; 0x400]);
         self.put_words(INPUT, &[drop, add]);
         self.put_words(INPUT + 0x20, &[3 << 27 | 3 << 20, 1 << 16]);
@@ -257,7 +257,7 @@ impl Guest {
     }
 
     /// Resets the port and gives the tablet an address. Returns its slot.
-    pub fn address(&mut self) -> u8 {
+    pub(crate) fn address(&mut self) -> u8 {
         self.write(PORTSC, 0x200 | 1 << 4);
         self.write(PORTSC, 0x200 | 0x7f << 17);
         let (code, slot) = self.command(kind::ENABLE_SLOT, 0, 0);
@@ -269,7 +269,7 @@ impl Guest {
     }
 
     /// Performs all setup that a driver needs to receive reports. Returns the slot.
-    pub fn listen(&mut self) -> u8 {
+    pub(crate) fn listen(&mut self) -> u8 {
         let slot = self.address();
         self.prepare_input(0, 1 | 1 << 3);
         assert_eq!(self.command(kind::CONFIGURE_ENDPOINT, INPUT, u32::from(slot) << 24), (SUCCESS, slot));
@@ -280,7 +280,7 @@ impl Guest {
     }
 
     /// Sends a control request as Linux does. The error is the completion code.
-    pub fn request(&mut self, slot: u8, setup: [u8; 8]) -> Result<Vec<u8>, u32> {
+    pub(crate) fn request(&mut self, slot: u8, setup: [u8; 8]) -> Result<Vec<u8>, u32> {
         const IMMEDIATE: u32 = 1 << 6;
         let len = u32::from(u16::from_le_bytes([setup[6], setup[7]]));
         let (is_in, memory) = (u32::from(setup[0] >> 7), &self.memory);
@@ -303,14 +303,14 @@ impl Guest {
     }
 
     /// Queues a report transfer and rings the doorbell.
-    pub fn queue_report(&mut self, slot: u8) -> u64 {
+    pub(crate) fn queue_report(&mut self, slot: u8) -> u64 {
         let at = self.reports.put(&self.memory, Trb::new(kind::NORMAL, BUFFER + 0x1000, 8, IOC | ISP));
         self.write(DOORBELLS + u64::from(slot) * 4, 3);
         at
     }
 
     /// Decodes the report of an event: buttons, x, y and wheel.
-    pub fn report(&self, event: &Event) -> (u8, u16, u16, i8) {
+    pub(crate) fn report(&self, event: &Event) -> (u8, u16, u16, i8) {
         assert_eq!((event.kind, event.code, event.endpoint, event.left), (kind::TRANSFER_EVENT, SHORT_PACKET, 3, 2));
         let bytes = self.bytes(BUFFER + 0x1000, 6);
         let pixel = |at: usize| u16::from_le_bytes([bytes[at], bytes[at + 1]]) / 32;
@@ -318,7 +318,7 @@ impl Guest {
     }
 
     /// Sends a pointer event and runs one pass. Returns false if the tablet does not accept it.
-    pub fn point(&self, x: u16, y: u16, buttons: u8) -> bool {
+    pub(crate) fn point(&self, x: u16, y: u16, buttons: u8) -> bool {
         let is_taken = self.xhci.pointer(at(x, y, buttons));
         self.xhci.step_here();
         is_taken
@@ -326,6 +326,6 @@ impl Guest {
 }
 
 /// A pointer event on a 1024x1024 display.
-pub fn at(x: u16, y: u16, buttons: u8) -> PointerEvent {
+pub(crate) fn at(x: u16, y: u16, buttons: u8) -> PointerEvent {
     PointerEvent { x, y, width: 1024, height: 1024, buttons: Buttons(buttons) }
 }

@@ -96,12 +96,12 @@ pub enum Completion {
 pub(super) struct CompletionCode(u8);
 
 impl CompletionCode {
-    pub const BABBLE: Self = Self(3);
-    pub const BANDWIDTH_ERROR: Self = Self(8);
-    pub const PARAMETER_ERROR: Self = Self(17);
+    pub(crate) const BABBLE: Self = Self(3);
+    pub(crate) const BANDWIDTH_ERROR: Self = Self(8);
+    pub(crate) const PARAMETER_ERROR: Self = Self(17);
 
     /// The code in the status word of an event.
-    pub fn status(self) -> u32 {
+    pub(crate) fn status(self) -> u32 {
         u32::from(self.0) << 24
     }
 }

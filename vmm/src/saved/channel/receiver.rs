@@ -48,13 +48,13 @@ pub(in crate::saved) struct PendingChannels {
 
 impl PendingChannels {
     /// A duplicate number means that the source has retried, so the newer channel wins.
-    pub fn add(&self, number: u16, channel: Channel) {
+    pub(crate) fn add(&self, number: u16, channel: Channel) {
         locked(&self.channels).insert(number, channel);
         self.added.notify_all();
     }
 
     /// Waits for the channels `0..of`. `check` can end the wait.
-    pub fn take<E: From<ChannelError>>(
+    pub(crate) fn take<E: From<ChannelError>>(
         &self,
         of: u16,
         mut check: impl FnMut() -> Result<(), E>,
@@ -72,7 +72,7 @@ impl PendingChannels {
     }
 
     /// Closes the channels that the main stream did not use.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         locked(&self.channels).clear();
     }
 }

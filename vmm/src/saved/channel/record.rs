@@ -47,12 +47,12 @@ pub(super) struct RecordWriter<W> {
 }
 
 impl<W: Write> RecordWriter<W> {
-    pub fn new(out: W, compression: Compression) -> Self {
+    pub(crate) fn new(out: W, compression: Compression) -> Self {
         Self { out, compressor: (compression == Compression::Zstd).then(CCtx::create), compressed: Vec::new() }
     }
 
     /// Writes at most [`MAX_RECORD_PAGES`] whole pages.
-    pub fn pages(&mut self, address: u64, data: &[u8]) -> Result<u64, Failure> {
+    pub(crate) fn pages(&mut self, address: u64, data: &[u8]) -> Result<u64, Failure> {
         let pages = data.len() as u64 / PAGE_BYTES;
         if let Some(compressor) = &mut self.compressor {
             self.compressed.clear();
@@ -66,15 +66,15 @@ impl<W: Write> RecordWriter<W> {
         write(&mut self.out, &[&head(PAGES, pages, address), data])
     }
 
-    pub fn zeros(&mut self, address: u64, pages: u64) -> Result<u64, Failure> {
+    pub(crate) fn zeros(&mut self, address: u64, pages: u64) -> Result<u64, Failure> {
         write(&mut self.out, &[&head(ZEROS, pages, address)])
     }
 
-    pub fn end(&mut self) -> Result<u64, Failure> {
+    pub(crate) fn end(&mut self) -> Result<u64, Failure> {
         write(&mut self.out, &[&head(END, 0, 0)])
     }
 
-    pub fn flush(&mut self) -> Result<(), Failure> {
+    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         Ok(self.out.flush()?)
     }
 }

@@ -23,12 +23,12 @@ pub(super) struct Workers {
 }
 
 impl Workers {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { threads: Vec::new(), results: mpsc::channel() }
     }
 
     /// Starts the thread of the next channel. `work` calls its second argument after each job except the last.
-    pub fn spawn(
+    pub(crate) fn spawn(
         &mut self,
         role: Role,
         channel: Channel,
@@ -50,7 +50,7 @@ impl Workers {
 
     /// Waits until every thread has finished its job, or one has failed. `poll` returns a number that changes with any
     /// progress, or an error to stop waiting. Its last call follows the last job.
-    pub fn wait<E: From<ChannelError>>(&self, mut poll: impl FnMut() -> Result<u64, E>) -> Result<(), E> {
+    pub(crate) fn wait<E: From<ChannelError>>(&self, mut poll: impl FnMut() -> Result<u64, E>) -> Result<(), E> {
         let (mut progress, mut progress_at) = (None, Instant::now());
         let mut busy = self.threads.len();
         while busy > 0 {

@@ -13,14 +13,14 @@ const NT_QEMU: u32 = 0;
 const QEMU_STATE_HEADER: [u32; 2] = [1, 440];
 
 #[derive(Default)]
-pub struct VcpuRegisters {
+pub(crate) struct VcpuRegisters {
     pub general: kvm_regs,
     pub special: kvm_sregs,
     pub kernel_gs_base: u64,
 }
 
 /// Everything that precedes the contents of `ranges`, which are guest-physical addresses with lengths.
-pub fn headers(vcpus: &[VcpuRegisters], ranges: &[(u64, u64)]) -> Vec<u8> {
+pub(crate) fn headers(vcpus: &[VcpuRegisters], ranges: &[(u64, u64)]) -> Vec<u8> {
     let statuses = (1..).zip(vcpus).map(|(thread, vcpu)| note(b"CORE", NT_PRSTATUS, &process_status(thread, vcpu)));
     let states = vcpus.iter().map(|vcpu| note(b"QEMU", NT_QEMU, &qemu_state(vcpu)));
     let notes: Vec<u8> = statuses.chain(states).flatten().collect();

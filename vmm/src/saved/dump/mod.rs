@@ -74,12 +74,12 @@ pub(crate) struct DumpSession {
 }
 
 impl DumpManager {
-    pub fn new(gate: Arc<RunGate>) -> Arc<Self> {
+    pub(crate) fn new(gate: Arc<RunGate>) -> Arc<Self> {
         Arc::new(Self { gate, phase: Mutex::new(Phase::Idle), ended: Condvar::new() })
     }
 
     /// Pauses the guest without waiting for it to stop.
-    pub fn begin(self: &Arc<Self>) -> Result<DumpSession, DumpError> {
+    pub(crate) fn begin(self: &Arc<Self>) -> Result<DumpSession, DumpError> {
         let mut phase = locked(&self.phase);
         if *phase != Phase::Idle {
             return Err(DumpError::Taken);
@@ -93,12 +93,12 @@ impl DumpManager {
         Ok(DumpSession { manager: Arc::clone(self), stall_timeout: STALL_TIMEOUT })
     }
 
-    pub fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         *locked(&self.phase) != Phase::Idle
     }
 
     /// Aborts any dump, and waits until it no longer uses the vCPUs or the memory. Each of its waits has a timeout.
-    pub fn abort(&self) {
+    pub(crate) fn abort(&self) {
         let mut phase = locked(&self.phase);
         if *phase == Phase::Dumping {
             *phase = Phase::Aborting;
@@ -108,7 +108,7 @@ impl DumpManager {
 }
 
 impl DumpSession {
-    pub fn run(self, parts: &Parts, socket: &UnixStream) -> Result<(), DumpError> {
+    pub(crate) fn run(self, parts: &Parts, socket: &UnixStream) -> Result<(), DumpError> {
         parts.wait_parked()?;
         let vcpus = parts.on_vcpus(|_, vcpu, _| read_registers(vcpu))?;
         self.send(&vcpus.into_iter().collect::<Result<Vec<_>, _>>()?, &parts.memory, &parts.ram(), socket)

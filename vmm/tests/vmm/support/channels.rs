@@ -9,10 +9,10 @@ use vmm_control::{Call, IncomingState, LiveLimits};
 
 use super::{TestVm, wait_for};
 
-pub const MIGRATION: u64 = 9;
+pub(crate) const MIGRATION: u64 = 9;
 
 /// Copies of a migration's sockets, with which a test can break it.
-pub struct Link {
+pub(crate) struct Link {
     pub channels: Vec<TcpStream>,
     pub source_stream: UnixStream,
     pub target_stream: UnixStream,
@@ -22,7 +22,13 @@ fn key_of(vm: &TestVm) -> ChannelKey {
     serde_json::from_value(vm.client().request(Call::ChannelKey { migration: MIGRATION }).result.unwrap()).unwrap()
 }
 
-pub fn migrate(source: &TestVm, target: &TestVm, count: u16, compression: Compression, live: LiveLimits) -> Link {
+pub(crate) fn migrate(
+    source: &TestVm,
+    target: &TestVm,
+    count: u16,
+    compression: Compression,
+    live: LiveLimits,
+) -> Link {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (mut from, mut to) = (source.client(), target.client());
     let connect = |number| {
@@ -49,7 +55,7 @@ pub fn migrate(source: &TestVm, target: &TestVm, count: u16, compression: Compre
 }
 
 /// Waits until the guest is loaded, and returns the number of bytes received.
-pub fn wait_loaded(target: &TestVm) -> u64 {
+pub(crate) fn wait_loaded(target: &TestVm) -> u64 {
     let mut client = target.client();
     let loaded = || client.status().incoming.filter(|incoming| incoming.state == IncomingState::Loaded);
     wait_for("the guest to be loaded", loaded).bytes_received

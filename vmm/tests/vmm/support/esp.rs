@@ -50,7 +50,7 @@ fn cluster_offset(cluster: usize) -> usize {
 }
 
 /// Builds the disk. File names are in FAT's padded 8.3 form.
-pub fn disk(files: &[(&[u8; 11], Vec<u8>)]) -> Vec<u8> {
+pub(crate) fn disk(files: &[(&[u8; 11], Vec<u8>)]) -> Vec<u8> {
     let mut disk = Disk { bytes: vec![0; SECTORS * SECTOR], next: 2 };
     let mut start = Vec::from(*b"\xeb\x3c\x90quorate ");
     start.extend((SECTOR as u16).to_le_bytes());

@@ -9,30 +9,30 @@ use vmm_control::{Call, IncomingState, LiveLimits, Notice, PauseReason, RunState
 use super::{TestClient, TestVm, wait_for};
 
 /// A migration source.
-pub fn source(behavior: &str) -> TestVm {
+pub(crate) fn source(behavior: &str) -> TestVm {
     let mut vm = TestVm::new(behavior);
     vm.set("memory_bytes", json!(16u64 << 20));
     vm
 }
 
 /// The migration destination for the same guest.
-pub fn target(behavior: &str) -> TestVm {
+pub(crate) fn target(behavior: &str) -> TestVm {
     let mut vm = source(behavior);
     vm.add_args(&["--incoming"]);
     vm
 }
 
-pub fn run_call(vm: &TestVm, epoch: u64) -> Call {
+pub(crate) fn run_call(vm: &TestVm, epoch: u64) -> Call {
     Call::Run { epoch, deadline_ns: None, started_marker: vm.path(&format!("started-{epoch}")) }
 }
 
 /// Saves the guest and returns the stream. The guest stays paused.
-pub fn save(vm: &TestVm) -> Vec<u8> {
+pub(crate) fn save(vm: &TestVm) -> Vec<u8> {
     save_while(vm, None)
 }
 
 /// Like [`save`], but with `live` limits the guest runs during pre-copy.
-pub fn save_while(vm: &TestVm, live: Option<LiveLimits>) -> Vec<u8> {
+pub(crate) fn save_while(vm: &TestVm, live: Option<LiveLimits>) -> Vec<u8> {
     let mut client = vm.client();
     let reply = client.request(Call::SaveAttach { migration: None, live });
     assert!(reply.error.is_none(), "{reply:?}");
@@ -47,7 +47,7 @@ pub fn save_while(vm: &TestVm, live: Option<LiveLimits>) -> Vec<u8> {
 }
 
 /// Sends a saved guest and returns the response frames with their messages.
-pub fn send_saved(vm: &TestVm, saved: &[u8]) -> Vec<(FrameKind, String)> {
+pub(crate) fn send_saved(vm: &TestVm, saved: &[u8]) -> Vec<(FrameKind, String)> {
     let mut client = vm.client();
     let reply = client.request(Call::RestoreAttach);
     assert!(reply.error.is_none(), "{reply:?}");
@@ -65,7 +65,7 @@ pub fn send_saved(vm: &TestVm, saved: &[u8]) -> Vec<(FrameKind, String)> {
     }
 }
 
-pub fn load(vm: &TestVm, saved: &[u8]) {
+pub(crate) fn load(vm: &TestVm, saved: &[u8]) {
     let mut client = vm.client();
     // The response proves that the VMM has accepted this client, which therefore gets the notice.
     client.status();
@@ -79,7 +79,7 @@ pub fn load(vm: &TestVm, saved: &[u8]) {
     assert_eq!(status.incoming.unwrap().bytes_received, saved.len() as u64);
 }
 
-pub fn run(vm: &TestVm, epoch: u64) -> TestClient {
+pub(crate) fn run(vm: &TestVm, epoch: u64) -> TestClient {
     let mut client = vm.client();
     let reply = client.request(run_call(vm, epoch));
     assert!(reply.error.is_none(), "{reply:?}");
@@ -88,7 +88,7 @@ pub fn run(vm: &TestVm, epoch: u64) -> TestClient {
 }
 
 /// Asserts that the destination rejects the header with the expected message and never runs the guest.
-pub fn assert_rejected(target: &mut TestVm, saved: &[u8], expected: &str) {
+pub(crate) fn assert_rejected(target: &mut TestVm, saved: &[u8], expected: &str) {
     target.start();
     let responses = send_saved(target, saved);
     assert_eq!(responses.len(), 1, "must be rejected before memory is transferred: {responses:?}");

@@ -1,13 +1,13 @@
 //! Fixtures for end-to-end tests: a tiny guest, the VMM process that runs it, and a control client.
 
-pub mod channels;
-pub mod esp;
-pub mod guest;
-pub mod migration;
-pub mod plug_guest;
-pub mod recorder;
-pub mod screenshot;
-pub mod tap;
+pub(crate) mod channels;
+pub(crate) mod esp;
+pub(crate) mod guest;
+pub(crate) mod migration;
+pub(crate) mod plug_guest;
+pub(crate) mod recorder;
+pub(crate) mod screenshot;
+pub(crate) mod tap;
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -28,7 +28,7 @@ fn test_timeout() -> Duration {
     Duration::from_secs(if std::env::var_os("QUORATE_TEST_EMULATED").is_some() { 600 } else { 60 })
 }
 
-pub fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let until = Instant::now() + test_timeout();
     loop {
         if let Some(found) = probe() {
@@ -40,7 +40,7 @@ pub fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
 }
 
 /// A VM's directory and its current VMM process.
-pub struct TestVm {
+pub(crate) struct TestVm {
     dir: TempDir,
     child: Option<Child>,
     config: Value,
@@ -49,7 +49,7 @@ pub struct TestVm {
 
 impl TestVm {
     /// A VM whose guest's behavior is selected by the first letter of its command line (see [`guest`]).
-    pub fn new(behavior: &str) -> Self {
+    pub(crate) fn new(behavior: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         std::fs::write(path("kernel"), guest::elf()).unwrap();
@@ -70,27 +70,27 @@ impl TestVm {
         Self { dir, child: None, config, arguments: Vec::new() }
     }
 
-    pub fn set(&mut self, field: &str, value: Value) -> &mut Self {
+    pub(crate) fn set(&mut self, field: &str, value: Value) -> &mut Self {
         self.config[field] = value;
         self
     }
 
     /// Appends command line arguments.
-    pub fn add_args(&mut self, arguments: &[&str]) -> &mut Self {
+    pub(crate) fn add_args(&mut self, arguments: &[&str]) -> &mut Self {
         self.arguments.extend(arguments.iter().map(|argument| (*argument).to_owned()));
         self
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child.as_ref().unwrap().id()
     }
 
     /// Starts a VMM process with the current configuration.
-    pub fn start(&mut self) -> &mut Self {
+    pub(crate) fn start(&mut self) -> &mut Self {
         std::fs::write(self.path("config.json"), self.config.to_string()).unwrap();
         let log = std::fs::File::create(self.path("log")).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_vmm"));
@@ -110,7 +110,7 @@ impl TestVm {
         self
     }
 
-    pub fn wait_exit(&mut self) -> ExitStatus {
+    pub(crate) fn wait_exit(&mut self) -> ExitStatus {
         // Keep the child until it has exited, so that `drop` kills it if the wait fails.
         let child = self.child.as_mut().unwrap();
         let status = wait_for("the process to exit", || child.try_wait().unwrap());
@@ -118,25 +118,25 @@ impl TestVm {
         status
     }
 
-    pub fn report(&self) -> Option<ExitReport> {
+    pub(crate) fn report(&self) -> Option<ExitReport> {
         ExitReport::read(self.dir.path()).unwrap()
     }
 
-    pub fn console(&self) -> String {
+    pub(crate) fn console(&self) -> String {
         let bytes = std::fs::read(self.path("console.log")).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
     /// The stderr of the current process.
-    pub fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(self.path("log")).unwrap_or_default()
     }
 
-    pub fn wait_console(&self, text: &str) {
+    pub(crate) fn wait_console(&self, text: &str) {
         wait_for(text, || self.console().contains(text).then_some(()));
     }
 
-    pub fn client(&self) -> TestClient {
+    pub(crate) fn client(&self) -> TestClient {
         let stream = wait_for("the control socket", || UnixStream::connect(self.path("control")).ok());
         stream.set_read_timeout(Some(test_timeout())).unwrap();
         TestClient { reader: BufReader::new(stream), next_id: 1, notices: Vec::new() }
@@ -156,14 +156,14 @@ impl Drop for TestVm {
 }
 
 /// hostd's end of the control socket.
-pub struct TestClient {
+pub(crate) struct TestClient {
     pub reader: BufReader<UnixStream>,
     next_id: u64,
     notices: Vec<Notice>,
 }
 
 impl TestClient {
-    pub fn send_line(&mut self, line: &[u8]) {
+    pub(crate) fn send_line(&mut self, line: &[u8]) {
         self.reader.get_mut().write_all(line).unwrap();
     }
 
@@ -174,7 +174,7 @@ impl TestClient {
         Message::decode(line.as_bytes()).unwrap()
     }
 
-    pub fn next_reply(&mut self) -> Reply {
+    pub(crate) fn next_reply(&mut self) -> Reply {
         loop {
             match self.next_message() {
                 Message::Reply(reply) => return reply,
@@ -183,7 +183,7 @@ impl TestClient {
         }
     }
 
-    pub fn request(&mut self, call: Call) -> Reply {
+    pub(crate) fn request(&mut self, call: Call) -> Reply {
         let id = self.next_id;
         self.next_id += 1;
         self.send_line(&Request { id, call }.encode());
@@ -193,30 +193,30 @@ impl TestClient {
     }
 
     /// Sends a request with a file descriptor.
-    pub fn request_with_fd(&mut self, call: Call, descriptor: BorrowedFd<'_>) -> Reply {
+    pub(crate) fn request_with_fd(&mut self, call: Call, descriptor: BorrowedFd<'_>) -> Reply {
         self.request_with_fds(call, &[descriptor])
     }
 
     /// Hot-plugs a disk, passing its files.
-    pub fn plug_disk(&mut self, disk: DiskConfig) -> Reply {
+    pub(crate) fn plug_disk(&mut self, disk: DiskConfig) -> Reply {
         let files = open_files(&disk, Access::Use).unwrap();
         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
         self.request_with_fds(Call::PlugDisk { config: Box::new(disk) }, &files)
     }
 
     /// Passes a disk's files once the VMM requests them.
-    pub fn hand_files(&mut self, epoch: u64, disk: &DiskConfig) -> Reply {
+    pub(crate) fn hand_files(&mut self, epoch: u64, disk: &DiskConfig) -> Reply {
         self.wait_notice(|notice| *notice == Notice::FilesWanted { disk: disk.id.clone() });
         self.hand_files_now(epoch, disk)
     }
 
-    pub fn hand_files_now(&mut self, epoch: u64, disk: &DiskConfig) -> Reply {
+    pub(crate) fn hand_files_now(&mut self, epoch: u64, disk: &DiskConfig) -> Reply {
         let files = open_files(disk, Access::Use).unwrap();
         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
         self.request_with_fds(Call::DiskFiles { epoch, disk: disk.id.clone() }, &files)
     }
 
-    pub fn request_with_fds(&mut self, call: Call, descriptors: &[BorrowedFd<'_>]) -> Reply {
+    pub(crate) fn request_with_fds(&mut self, call: Call, descriptors: &[BorrowedFd<'_>]) -> Reply {
         let id = self.next_id;
         self.next_id += 1;
         send_line(self.reader.get_ref(), &Request { id, call }.encode(), descriptors).unwrap();
@@ -225,16 +225,16 @@ impl TestClient {
         reply
     }
 
-    pub fn status(&mut self) -> Status {
+    pub(crate) fn status(&mut self) -> Status {
         serde_json::from_value(self.request(Call::Status).result.unwrap()).unwrap()
     }
 
     /// Discards the notices received so far, such as the initial `Resumed`.
-    pub fn forget_notices(&mut self) {
+    pub(crate) fn forget_notices(&mut self) {
         self.notices.clear();
     }
 
-    pub fn wait_notice(&mut self, predicate: impl Fn(&Notice) -> bool) -> Notice {
+    pub(crate) fn wait_notice(&mut self, predicate: impl Fn(&Notice) -> bool) -> Notice {
         loop {
             if let Some(at) = self.notices.iter().position(&predicate) {
                 return self.notices.remove(at);

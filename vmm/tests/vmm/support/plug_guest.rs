@@ -129,7 +129,7 @@ unsafe extern "C" {
 }
 
 /// The guest as a kernel file.
-pub fn elf() -> Vec<u8> {
+pub(crate) fn elf() -> Vec<u8> {
     let start = &raw const quorate_plug_guest;
     let len = (&raw const quorate_plug_guest_end) as usize - start as usize;
     // SAFETY: the labels enclose the code above, in one read-only section.

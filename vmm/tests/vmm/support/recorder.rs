@@ -29,7 +29,7 @@ static RECORDER: OnceLock<Recorder> = OnceLock::new();
 
 /// Collects the rules used by all recorded processes, as table and index.
 #[derive(Default)]
-pub struct Recorder {
+pub(crate) struct Recorder {
     used: Mutex<BTreeSet<(Table, usize)>>,
     /// Calls that pass only because a thread's filter also allows the calls of the threads that it spawns.
     borrowed: Mutex<BTreeSet<String>>,
@@ -44,16 +44,16 @@ struct Thread {
 
 impl Recorder {
     /// From now on every `TestVm` of this process is recorded.
-    pub fn install() -> &'static Self {
+    pub(crate) fn install() -> &'static Self {
         RECORDER.get_or_init(Self::default)
     }
 
-    pub fn installed() -> Option<&'static Self> {
+    pub(crate) fn installed() -> Option<&'static Self> {
         RECORDER.get()
     }
 
     /// The unused rules that have no documented reason.
-    pub fn unused(&self) -> Vec<String> {
+    pub(crate) fn unused(&self) -> Vec<String> {
         let used = self.used.lock().unwrap();
         let mut unused = Vec::new();
         for table in Table::all() {
@@ -67,12 +67,12 @@ impl Recorder {
     }
 
     /// The calls that are missing from the calling role's table.
-    pub fn borrowed(&self) -> Vec<String> {
+    pub(crate) fn borrowed(&self) -> Vec<String> {
         self.borrowed.lock().unwrap().iter().cloned().collect()
     }
 
     /// Spawns a process and records its calls until it and all its children have exited.
-    pub fn spawn(&'static self, command: &mut Command) -> io::Result<Child> {
+    pub(crate) fn spawn(&'static self, command: &mut Command) -> io::Result<Child> {
         let (near, far) = UnixStream::pair()?;
         let number = far.as_raw_fd();
         // SAFETY: `hand_out_listener` makes system calls only, on memory of its own stack.

@@ -13,14 +13,14 @@ const CELL: (usize, usize) = (9, 16);
 const A: [u8; 16] = [0, 0, 0x10, 0x38, 0x6c, 0xc6, 0xc6, 0xfe, 0xc6, 0xc6, 0xc6, 0xc6, 0, 0, 0, 0];
 
 #[derive(PartialEq, Eq)]
-pub struct Screenshot {
+pub(crate) struct Screenshot {
     pub png: Vec<u8>,
     pub width: usize,
     pub height: usize,
 }
 
 impl Screenshot {
-    pub fn of(vm: &TestVm) -> Self {
+    pub(crate) fn of(vm: &TestVm) -> Self {
         let mut client = vm.client();
         let reply = client.request(Call::PictureAttach);
         assert!(reply.error.is_none(), "{reply:?}");
@@ -31,7 +31,7 @@ impl Screenshot {
     }
 
     /// Recognizes the text using the font in the VGA BIOS. Unknown glyphs become question marks.
-    pub fn text(&self, vga_bios: &[u8]) -> String {
+    pub(crate) fn text(&self, vga_bios: &[u8]) -> String {
         let font = vga_bios.windows(A.len()).position(|glyph| glyph == A).unwrap() - usize::from(b'A') * A.len();
         let glyphs: Vec<&[u8]> = vga_bios[font..].chunks(A.len()).take(0x7f).collect();
         let mut pixels = vec![0; self.width * self.height * RGB_BYTES];

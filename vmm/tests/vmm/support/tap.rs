@@ -5,12 +5,12 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 /// Creates a tap in a new network namespace of this thread. Child processes inherit the descriptor.
-pub fn tap() -> OwnedFd {
+pub(crate) fn tap() -> OwnedFd {
     create(1, 0).remove(0)
 }
 
 /// Like [`tap`], with a descriptor for each queue of a multiqueue tap.
-pub fn multiqueue_tap(queues: usize) -> Vec<OwnedFd> {
+pub(crate) fn multiqueue_tap(queues: usize) -> Vec<OwnedFd> {
     create(queues, libc::IFF_MULTI_QUEUE)
 }
 
@@ -30,7 +30,7 @@ fn create(queues: usize, flags: c_int) -> Vec<OwnedFd> {
 }
 
 /// Whether the kernel steers frames to this queue.
-pub fn is_attached(queue: &OwnedFd) -> bool {
+pub(crate) fn is_attached(queue: &OwnedFd) -> bool {
     // SAFETY: all zeros are a valid ifreq.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     // SAFETY: the kernel writes one ifreq.
@@ -40,7 +40,7 @@ pub fn is_attached(queue: &OwnedFd) -> bool {
 }
 
 /// Clears close-on-exec, so that child processes inherit the descriptor.
-pub fn inherited(fd: OwnedFd) -> io::Result<OwnedFd> {
+pub(crate) fn inherited(fd: OwnedFd) -> io::Result<OwnedFd> {
     // SAFETY: no pointer.
     check(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_SETFD, 0) })?;
     Ok(fd)

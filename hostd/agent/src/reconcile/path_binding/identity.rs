@@ -110,7 +110,7 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    pub fn create(directory: &Path) -> io::Result<Probe> {
+    pub(crate) fn create(directory: &Path) -> io::Result<Probe> {
         let nonce = format!("{:032x}", rand::random::<u128>());
         let path = directory.join(format!(".quorate-probe-{nonce}"));
         let mut file = File::create_new(&path)?;

@@ -87,16 +87,16 @@ pub(crate) struct PathCheck<'a> {
 }
 
 impl<'a> PathCheck<'a> {
-    pub fn new(cluster: &'a dyn Cluster, allowed: &'a [PathBuf], vm: VmId) -> PathCheck<'a> {
+    pub(crate) fn new(cluster: &'a dyn Cluster, allowed: &'a [PathBuf], vm: VmId) -> PathCheck<'a> {
         PathCheck { cluster, fold: cluster.fold(), allowed, vm, is_preflight: false, is_dry_run: false }
     }
 
-    pub fn for_preflight(self) -> PathCheck<'a> {
+    pub(crate) fn for_preflight(self) -> PathCheck<'a> {
         PathCheck { is_preflight: true, ..self }
     }
 
     /// Before a start, a hot plug or an adoption. The bound host may have replaced its own files.
-    pub fn before_open(&self, spec: &VmSpec) -> Result<(), String> {
+    pub(crate) fn before_open(&self, spec: &VmSpec) -> Result<(), String> {
         let (bindings, own) = (self.fold.state.path_bindings_of(self.vm), self.cluster.host());
         let read_only = read_only_volumes(spec).map(|volume| (volume, true));
         for (volume, is_now_read_only) in bound_volumes(spec).map(|volume| (volume, false)).chain(read_only) {
@@ -119,7 +119,7 @@ impl<'a> PathCheck<'a> {
     }
 
     /// On the target of a migration. A suspended guest resumes on the host of its files.
-    pub fn before_receive(&self, spec: &VmSpec) -> Result<(), String> {
+    pub(crate) fn before_receive(&self, spec: &VmSpec) -> Result<(), String> {
         let permit = self.fold.state.vms.get(&self.vm).and_then(|vm| vm.permit);
         let Some(source) = permit.map(|permit| permit.host).filter(|host| *host != self.cluster.host()) else {
             return Ok(());
@@ -142,7 +142,7 @@ impl<'a> PathCheck<'a> {
     }
 
     /// On the source of a migration, in place of a target that is too old to check its files.
-    pub fn before_send(&self, target: HostId) -> Result<(), String> {
+    pub(crate) fn before_send(&self, target: HostId) -> Result<(), String> {
         let spec = self.fold.state.vms.get(&self.vm).and_then(|vm| vm.granted_spec.as_deref());
         let Some(spec) = spec.filter(|_| self.is_older_release(target)) else { return Ok(()) };
         for volume in bound_volumes(spec).filter(|volume| !volume.read_only && Path::new(volume.path).is_file()) {

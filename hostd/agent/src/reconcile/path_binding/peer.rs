@@ -78,12 +78,12 @@ impl Peer<'_> {
         codec::decode(&response).map_err(|error| error.to_string())
     }
 
-    pub fn identify(&self, path: &str, file_use: FileUse) -> IdentityResult {
+    pub(crate) fn identify(&self, path: &str, file_use: FileUse) -> IdentityResult {
         self.call(kind::FILE_IDENTITY, &IdentityRequest { path: path.to_owned(), file_use })?
     }
 
     /// Names the file as the kernel in a preflight request, which hosts of every release handle.
-    pub fn has_file(&self, path: &Path) -> Result<bool, String> {
+    pub(crate) fn has_file(&self, path: &Path) -> Result<bool, String> {
         let kernel = path.display().to_string();
         let spec = VmSpec { vcpus: 1, memory_mib: 64, kernel: kernel.clone(), ..VmSpec::default() };
         let request =
@@ -97,7 +97,7 @@ impl Peer<'_> {
 
     /// Whether the host sees a file that this one creates next to `path`. If none can be created, only the type of the
     /// file system is known.
-    pub fn shares_directory_of(&self, path: &Path) -> Result<bool, String> {
+    pub(crate) fn shares_directory_of(&self, path: &Path) -> Result<bool, String> {
         let path = follow_link(path).map_err(|it| it.to_string())?;
         match Probe::create(directory_of(&path)) {
             Ok(probe) => self.has_file(&probe.path),
@@ -107,7 +107,7 @@ impl Peer<'_> {
     }
 
     /// Whether a marker that this host created for `path` would show that both have the same file.
-    pub fn would_see_new_marker(&self, path: &Path) -> bool {
+    pub(crate) fn would_see_new_marker(&self, path: &Path) -> bool {
         let Ok(path) = follow_link(path) else { return false };
         identity::is_mount_point(&path).is_ok_and(|is_mounted| !is_mounted)
             && Probe::create(directory_of(&path)).is_ok_and(|probe| self.has_file(&probe.path) == Ok(true))

@@ -19,7 +19,13 @@ use crate::text;
 const OUTSIDE_MAINTENANCE_MAX_AGE_MS: u64 = 49 * 3_600_000;
 
 impl Attempt<'_> {
-    pub fn maintain(&self, state: &State, access: &Access, name: &str, work: Maintenance) -> Result<MaintenanceResult> {
+    pub(crate) fn maintain(
+        &self,
+        state: &State,
+        access: &Access,
+        name: &str,
+        work: Maintenance,
+    ) -> Result<MaintenanceResult> {
         let mut result = MaintenanceResult::default();
         let mut has_damage = state.repository_health.get(name).is_some_and(|it| !it.damaged_backups.is_empty());
         if let Some(scope) = work.verify {
@@ -55,7 +61,7 @@ impl Attempt<'_> {
         Ok(result)
     }
 
-    pub fn read_back(&self, access: &Access, option: &BackupTaskOption) -> Result<MaintenanceResult> {
+    pub(crate) fn read_back(&self, access: &Access, option: &BackupTaskOption) -> Result<MaintenanceResult> {
         let operation = match option.clone() {
             BackupTaskOption::VerifyBackup { backup } => Operation::VerifyBackup { backup },
             BackupTaskOption::SalvageBackup { backup } => Operation::Salvage { backup },

@@ -121,12 +121,12 @@ impl Attempt<'_> {
         self.submit_until_accepted(self.command(BackupReport::ReadComplete))
     }
 
-    pub fn report_copy(&self, backups: u32, error: Option<String>) -> storage::Result {
+    pub(crate) fn report_copy(&self, backups: u32, error: Option<String>) -> storage::Result {
         let (host, task, token) = (self.storage.log.host(), self.id, self.token);
         self.submit_until_accepted(BackupCommand::CopyReport { host, task, token, backups, error }.into())
     }
 
-    pub fn call(&self, access: &Access, operation: Operation) -> Result<Response> {
+    pub(crate) fn call(&self, access: &Access, operation: Operation) -> Result<Response> {
         let supervisor = Supervisor {
             idle_timeout: IDLE_TIMEOUT,
             on_progress: &|progress| self.on_progress(progress),

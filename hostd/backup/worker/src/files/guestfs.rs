@@ -39,7 +39,7 @@ pub(super) struct Stat {
 }
 
 impl Stat {
-    pub fn file_type(&self) -> u32 {
+    pub(crate) fn file_type(&self) -> u32 {
         self.mode as u32 & S_IFMT
     }
 }
@@ -63,7 +63,7 @@ pub(super) fn failure(cause: impl Display) -> Failure {
 /// Defines methods for functions whose arguments are strings. `$convert` checks and converts the C result.
 macro_rules! functions {
     ($($name:ident($($argument:ident),*) -> $result:ty = $convert:ident;)*) => {$(
-        pub fn $name(&self, $($argument: &CStr),*) -> Result<$result> {
+        pub(crate) fn $name(&self, $($argument: &CStr),*) -> Result<$result> {
             // SAFETY: each line of the invocation states the signature that the function has in guestfs.h.
             unsafe {
                 let function: unsafe extern "C" fn(Handle, $($argument: Text),*) -> _ = self.symbol(stringify!($name))?;
@@ -74,7 +74,7 @@ macro_rules! functions {
 }
 
 impl Guestfs {
-    pub fn create() -> Result<Self> {
+    pub(crate) fn create() -> Result<Self> {
         // SAFETY: the library's initializers have no preconditions.
         let library = unsafe { Library::new("libguestfs.so.0") }.map_err(|error| Failure {
             kind: FailureKind::Other,
@@ -115,7 +115,7 @@ impl Guestfs {
     }
 
     /// States the format, because a guest could otherwise make its disk look like an image with a backing file.
-    pub fn add_read_only_raw_drive(&self, path: &CStr) -> Result<()> {
+    pub(crate) fn add_read_only_raw_drive(&self, path: &CStr) -> Result<()> {
         // SAFETY: the signature and the types of the optional arguments are those of guestfs.h.
         unsafe {
             let add: unsafe extern "C" fn(Handle, Text, ...) -> c_int = self.symbol("add_drive_opts")?;
@@ -124,7 +124,7 @@ impl Guestfs {
     }
 
     /// The appliance passes `directory` to a shell. Owners are numeric, because their names would be the appliance's.
-    pub fn tar_out(&self, directory: &'static CStr, local_file: &CStr) -> Result<()> {
+    pub(crate) fn tar_out(&self, directory: &'static CStr, local_file: &CStr) -> Result<()> {
         let (from, to) = (directory.as_ptr(), local_file.as_ptr());
         // SAFETY: the signature and the types of the optional arguments are those of guestfs.h.
         unsafe {
@@ -134,7 +134,7 @@ impl Guestfs {
     }
 
     /// Returns one item for each name. That of an unreadable inode has no file type.
-    pub fn lstatnslist(&self, directory: &CStr, names: &[&CStr]) -> Result<Vec<Stat>> {
+    pub(crate) fn lstatnslist(&self, directory: &CStr, names: &[&CStr]) -> Result<Vec<Stat>> {
         let pointers: Vec<Text> = names.iter().map(|name| name.as_ptr()).chain([ptr::null()]).collect();
         // SAFETY: the signature is that of guestfs.h, and the list has `length` values.
         unsafe {

@@ -13,53 +13,53 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
 
-pub const MIB: u64 = 1 << 20;
+pub(crate) const MIB: u64 = 1 << 20;
 
-pub struct Fixture {
+pub(crate) struct Fixture {
     directory: TempDir,
     pub environment: Vec<(String, String)>,
 }
 
-pub struct Worker(pub Child);
+pub(crate) struct Worker(pub Child);
 
 impl Fixture {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let fixture = Self { directory: TempDir::new().unwrap(), environment: Vec::new() };
         fixture.run(Operation::Create).unwrap();
         fixture
     }
 
     /// Moves the calling thread to its own mount namespace. Its mounts are shared, as on a host with systemd.
-    pub fn in_mount_namespace() -> Self {
+    pub(crate) fn in_mount_namespace() -> Self {
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         let fixture = Self::new();
         fixture.shell("mount --make-rprivate /; mount -t tmpfs tmpfs /run; mount --make-rshared /");
         fixture
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    pub fn read(&self, name: &str) -> Vec<u8> {
+    pub(crate) fn read(&self, name: &str) -> Vec<u8> {
         fs::read(self.path(name)).unwrap()
     }
 
     #[track_caller]
-    pub fn shell(&self, script: &str) -> String {
+    pub(crate) fn shell(&self, script: &str) -> String {
         let output = Command::new("bash").args(["-ec", script]).current_dir(&self.directory).output().unwrap();
         assert!(output.status.success(), "{script}\n{output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
-    pub fn write_random(&self, name: &str, offset: u64, length: u64) {
+    pub(crate) fn write_random(&self, name: &str, offset: u64, length: u64) {
         let mut data = vec![0; length as usize];
         StdRng::seed_from_u64(offset ^ length.rotate_left(32)).fill_bytes(&mut data);
         let file = File::options().write(true).create(true).truncate(false).open(self.path(name)).unwrap();
         file.write_all_at(&data, offset).unwrap();
     }
 
-    pub fn start(&self, operation: Operation) -> Worker {
+    pub(crate) fn start(&self, operation: Operation) -> Worker {
         let access =
             Access { location: Location::Directory(self.path("repository")), key: Secret("k".into()), cache: None };
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-backup"));
@@ -70,7 +70,7 @@ impl Fixture {
         worker
     }
 
-    pub fn run(&self, operation: Operation) -> Result<Response, Failure> {
+    pub(crate) fn run(&self, operation: Operation) -> Result<Response, Failure> {
         match self.start(operation).outcome() {
             Message::Done(response) => Ok(response),
             Message::Failed(failure) => Err(failure),
@@ -79,7 +79,7 @@ impl Fixture {
     }
 
     /// Backs up raw images, whose names become the ids of the disks.
-    pub fn backup(&self, images: &[&str]) -> String {
+    pub(crate) fn backup(&self, images: &[&str]) -> String {
         match self.try_backup(images, None) {
             Ok(Response::Stored(stored)) => stored.info.id,
             other => panic!("{other:?}"),
@@ -87,7 +87,7 @@ impl Fixture {
     }
 
     /// With `qcow2_bytes`, the images are qcow2 images of that virtual size.
-    pub fn try_backup(&self, images: &[&str], qcow2_bytes: Option<u64>) -> Result<Response, Failure> {
+    pub(crate) fn try_backup(&self, images: &[&str], qcow2_bytes: Option<u64>) -> Result<Response, Failure> {
         let (site, vm_id, vm_name, consistency) = ("s".into(), "v".into(), "v".into(), "stopped".into());
         let label = Label { site, vm_id, vm_name, at_ms: 1_700_000_000_000, consistency, schedule: None };
         let (mut disks, mut sources) = (Vec::new(), Vec::new());
@@ -113,7 +113,7 @@ impl Drop for Fixture {
 
 impl Worker {
     /// Waits for the result or for the mount, and closes the worker's output.
-    pub fn outcome(&mut self) -> Message {
+    pub(crate) fn outcome(&mut self) -> Message {
         let lines = BufReader::new(self.0.stdout.take().unwrap()).lines();
         let mut messages = lines.map(|line| serde_json::from_str(&line.unwrap()).unwrap());
         messages.find(|message| !matches!(message, Message::Progress { .. } | Message::ReadComplete)).unwrap()
@@ -128,6 +128,6 @@ impl Drop for Worker {
 }
 
 #[track_caller]
-pub fn assert_fails(result: Result<Response, Failure>, kind: FailureKind, text: &str) {
+pub(crate) fn assert_fails(result: Result<Response, Failure>, kind: FailureKind, text: &str) {
     assert!(result.as_ref().is_err_and(|failure| failure.kind == kind && failure.message.contains(text)), "{result:?}");
 }

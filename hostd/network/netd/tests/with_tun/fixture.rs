@@ -17,11 +17,11 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use tempfile::TempDir;
 
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 const GATEWAY_MAC: &str = "02:00:00:00:00:01";
 
-pub struct Namespace(File);
+pub(crate) struct Namespace(File);
 
 impl Namespace {
     fn new() -> Self {
@@ -34,7 +34,7 @@ impl Namespace {
         namespace
     }
 
-    pub fn enter<T: Send>(&self, task: impl FnOnce() -> T + Send) -> T {
+    pub(crate) fn enter<T: Send>(&self, task: impl FnOnce() -> T + Send) -> T {
         let inside = || {
             setns(&self.0, CloneFlags::CLONE_NEWNET).unwrap();
             task()
@@ -43,24 +43,24 @@ impl Namespace {
     }
 
     /// Returns whether the program succeeded, and its stdout followed by its stderr.
-    pub fn run(&self, program: &str, arguments: &str) -> (bool, String) {
+    pub(crate) fn run(&self, program: &str, arguments: &str) -> (bool, String) {
         let output = self.enter(|| Command::new(program).args(arguments.split(' ')).output().expect(program));
         (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     }
 
-    pub fn ip(&self, arguments: &str) {
+    pub(crate) fn ip(&self, arguments: &str) {
         assert_eq!(self.run("ip", arguments), (true, String::new()), "ip {arguments}");
     }
 }
 
-pub struct Fixture {
+pub(crate) struct Fixture {
     pub host: Namespace,
     pub guest: Namespace,
     pub server: Child,
     directory: TempDir,
 }
 
-pub fn table() -> Table {
+pub(crate) fn table() -> Table {
     let mac = "52:54:00:00:00:02".parse().unwrap();
     Table {
         domain: "default.internal".into(),
@@ -75,7 +75,7 @@ pub fn table() -> Table {
 }
 
 impl Fixture {
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let (host, network, guest) = (Namespace::new(), Namespace::new(), Namespace::new());
         let peer = format!("/proc/{}/fd/{}", std::process::id(), guest.0.as_raw_fd());
         network.ip(&format!("link add gateway type veth peer name eth0 address 52:54:00:00:00:02 netns {peer}"));
@@ -113,17 +113,17 @@ impl Fixture {
         Self { host, guest, server, directory }
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    pub fn set_table(&self, table: &Table) {
+    pub(crate) fn set_table(&self, table: &Table) {
         replace(self.path("table.json"), &serde_json::to_string(table).unwrap());
     }
 
     /// Starts a resolver on the host's loopback that answers every query with `192.0.2.ID` by UDP and
     /// `198.51.100.ID` by TCP.
-    pub fn start_upstream(&self, id: u8) {
+    pub(crate) fn start_upstream(&self, id: u8) {
         let address = format!("127.0.0.{id}:53");
         let (udp, tcp) = self.host.enter(|| (UdpSocket::bind(&address).unwrap(), TcpListener::bind(&address).unwrap()));
         let answer = |query: &[u8], address: [u8; 4]| {
@@ -182,7 +182,7 @@ fn ipv6_socket() -> OwnedFd {
 }
 
 #[track_caller]
-pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
@@ -190,14 +190,14 @@ pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-pub fn replace(path: PathBuf, content: &str) {
+pub(crate) fn replace(path: PathBuf, content: &str) {
     let temporary = path.with_extension("new");
     fs::write(&temporary, content).unwrap();
     fs::set_permissions(&temporary, Permissions::from_mode(0o755)).unwrap();
     fs::rename(temporary, path).unwrap();
 }
 
-pub fn read_message(stream: &mut impl Read) -> Vec<u8> {
+pub(crate) fn read_message(stream: &mut impl Read) -> Vec<u8> {
     let mut length = [0; 2];
     stream.read_exact(&mut length).unwrap();
     let mut message = vec![0; u16::from_be_bytes(length).into()];
@@ -205,6 +205,6 @@ pub fn read_message(stream: &mut impl Read) -> Vec<u8> {
     message
 }
 
-pub fn write_message(stream: &mut impl Write, message: &[u8]) {
+pub(crate) fn write_message(stream: &mut impl Write, message: &[u8]) {
     stream.write_all(&[&(message.len() as u16).to_be_bytes(), message].concat()).unwrap();
 }

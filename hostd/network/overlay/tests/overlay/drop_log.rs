@@ -8,7 +8,7 @@ use statemachine::network::TrafficDirection;
 use super::security_groups::{SENTINEL_RULES, flush};
 use crate::site::Site;
 
-pub fn read(site: &mut Site, vm: &str) -> Vec<DropLogEntry> {
+pub(crate) fn read(site: &mut Site, vm: &str) -> Vec<DropLogEntry> {
     let vm = site.cluster.vm(vm);
     site.hosts[0].with(|overlay| overlay.read_drop_log(vm)()).unwrap()
 }

@@ -15,12 +15,12 @@ const TCP: HostPort = HostPort { protocol: IpProtocol::Tcp, port: 8080 };
 const UDP: HostPort = HostPort { protocol: IpProtocol::Udp, port: 8053 };
 
 impl Site {
-    pub fn inbound(&mut self, command: InboundCommand) {
+    pub(crate) fn inbound(&mut self, command: InboundCommand) {
         self.cluster.root(command.into()).unwrap();
         self.update();
     }
 
-    pub fn forward(&mut self, port: HostPort, vm: &str) {
+    pub(crate) fn forward(&mut self, port: HostPort, vm: &str) {
         let to = NicChoice { vm: self.cluster.vm(vm), nic: None };
         self.inbound(InboundCommand::ForwardCreate { port, to, target_port: 80 });
     }

@@ -13,7 +13,7 @@ use crate::site::{INTERNET, Site};
 const SHARED: &str = "10.9.0.100";
 
 impl Site {
-    pub fn set_addresses(&mut self, vm: &str, ranges: &[&str]) {
+    pub(crate) fn set_addresses(&mut self, vm: &str, ranges: &[&str]) {
         let (vm, ranges) = (self.cluster.vm(vm), ranges.iter().map(|it| it.parse().unwrap()).collect());
         self.cluster.root(TrafficCommand::NicAddressesSet { vm, nic: "net0".to_owned(), ranges }.into()).unwrap();
         self.update();

@@ -16,7 +16,7 @@ use crate::machine::Machine;
 /// The size of `struct virtio_net_hdr`, which precedes each frame.
 const HEADER_BYTES: usize = 10;
 
-pub struct Guest {
+pub(crate) struct Guest {
     machine: Machine,
     nic: Arc<File>,
     cable: Option<Cable>,
@@ -38,14 +38,14 @@ impl Deref for Guest {
 }
 
 impl Guest {
-    pub fn new(mac: MacAddr, mtu: u16) -> Guest {
+    pub(crate) fn new(mac: MacAddr, mtu: u16) -> Guest {
         let machine = Machine::new();
         let (nic, _) = machine.run(|| overlay::open_tap("eth0")).unwrap();
         machine.sh(&format!("ip link set eth0 address {mac} mtu {mtu} up"));
         Guest { machine, nic: with_offloads(nic), cable: None, mac }
     }
 
-    pub fn plug(&mut self, tap: OwnedFd) {
+    pub(crate) fn plug(&mut self, tap: OwnedFd) {
         let (tap, is_unplugged) = (with_offloads(tap), Arc::new(AtomicBool::new(false)));
         let threads = [(&self.nic, &tap), (&tap, &self.nic)].map(|(from, to)| {
             let (from, to, is_unplugged) = (from.clone(), to.clone(), is_unplugged.clone());
@@ -55,7 +55,7 @@ impl Guest {
     }
 
     /// Stops the traffic, as a pause does. The tap exists until the result is dropped.
-    pub fn unplug(&mut self) -> Option<Arc<File>> {
+    pub(crate) fn unplug(&mut self) -> Option<Arc<File>> {
         let Cable { tap, is_unplugged, threads } = self.cable.take()?;
         is_unplugged.store(true, Ordering::Relaxed);
         threads.into_iter().for_each(|thread| thread.join().unwrap());
@@ -63,7 +63,7 @@ impl Guest {
     }
 
     /// Sends a frame that the guest's own stack would not.
-    pub fn send_frame(&self, frame: &[u8]) {
+    pub(crate) fn send_frame(&self, frame: &[u8]) {
         (&*self.cable.as_ref().unwrap().tap).write_all(&[&[0; HEADER_BYTES], frame].concat()).unwrap();
     }
 }
@@ -83,7 +83,7 @@ fn with_offloads(tap: OwnedFd) -> Arc<File> {
 }
 
 /// The next frame that the host has sent to a tap, without its header. `None` if there is none within `seconds`.
-pub fn next_frame(mut tap: &File, seconds: i64) -> Option<Vec<u8>> {
+pub(crate) fn next_frame(mut tap: &File, seconds: i64) -> Option<Vec<u8>> {
     poll(&mut [PollFd::new(&tap, PollFlags::IN)], Some(&Timespec { tv_sec: seconds, tv_nsec: 0 })).unwrap();
     let mut frame = vec![0; 70_000];
     let length = tap.read(&mut frame).ok()?;

@@ -12,7 +12,7 @@ use crate::site::Site;
 
 impl Site {
     /// Starts guests, switches IPv6 on, and gives each its address.
-    pub fn boot_with_ipv6<const N: usize>(&mut self, hosts: [usize; N]) -> [(Guest, Ipv6Addr); N] {
+    pub(crate) fn boot_with_ipv6<const N: usize>(&mut self, hosts: [usize; N]) -> [(Guest, Ipv6Addr); N] {
         let guests: [Guest; N] = std::array::from_fn(|index| self.boot(&format!("vm{index}"), hosts[index]));
         self.change_network(NetworkSettings { ipv6: Some(true), ..NetworkSettings::default() });
         let (network, mut last) = (self.state().networks.get("lan").unwrap().clone(), 1);

@@ -16,7 +16,7 @@ use crate::site::{INTERNET, Site};
 const IPV4: [u8; 2] = [0x08, 0];
 const ARP: [u8; 2] = [0x08, 0x06];
 
-pub fn ethernet(to: MacAddr, from: MacAddr, kind: &[u8], payload: &[u8]) -> Vec<u8> {
+pub(crate) fn ethernet(to: MacAddr, from: MacAddr, kind: &[u8], payload: &[u8]) -> Vec<u8> {
     [&to.octets(), &from.octets(), kind, payload].concat()
 }
 
@@ -34,7 +34,7 @@ fn arp_reply(sender: (MacAddr, [u8; 4]), target: (MacAddr, [u8; 4]), label: &str
 }
 
 /// The text between `<` and `>` at the end of a frame.
-pub fn label(frame: &[u8]) -> Option<String> {
+pub(crate) fn label(frame: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(frame.strip_suffix(b">")?).into_owned();
     Some(text.rsplit_once('<')?.1.to_owned())
 }

@@ -19,7 +19,7 @@ const NESTED_MAC: MacAddr = MacAddr(2, 0, 0, 0, 0, 0x99);
 const MARK: &[u8] = b"label ";
 
 /// The site's only network is the layer 2 overlay `wire`, with the number 2.
-pub fn site() -> Site {
+pub(crate) fn site() -> Site {
     let mut site = Site::new();
     site.cluster.root(Command::NetworkRemove { name: "lan".to_owned() }).unwrap();
     site.update();
@@ -28,36 +28,36 @@ pub fn site() -> Site {
 }
 
 /// The tap of a VM, which the test reads and writes in place of a guest.
-pub struct RawNic {
+pub(crate) struct RawNic {
     pub tap: File,
     pub mac: MacAddr,
 }
 
 impl RawNic {
-    pub fn send(&self, frame: &[u8], label: char) {
+    pub(crate) fn send(&self, frame: &[u8], label: char) {
         (&self.tap).write_all(&[&[0; 10], frame, MARK, &[label as u8]].concat()).unwrap();
     }
 
     /// Sends the announcement of the VMM, which every filter passes.
-    pub fn announce(&self, label: char) {
+    pub(crate) fn announce(&self, label: char) {
         self.send(&rarp(self.mac), label);
     }
 
     /// The labels of the frames that arrive before the one with the label `last`.
     #[track_caller]
-    pub fn labels_before(&self, last: char) -> String {
+    pub(crate) fn labels_before(&self, last: char) -> String {
         let next = || next_frame(&self.tap, DEADLINE.as_secs() as i64).unwrap_or_else(|| panic!("no frame {last}"));
         let label = |mut frame: Vec<u8>| frame.pop().filter(|_| frame.ends_with(MARK)).map(char::from);
         std::iter::repeat_with(next).filter_map(label).take_while(|label| *label != last).collect()
     }
 }
 
-pub fn ethernet(to: MacAddr, from: MacAddr, rest: &[u8]) -> Vec<u8> {
+pub(crate) fn ethernet(to: MacAddr, from: MacAddr, rest: &[u8]) -> Vec<u8> {
     [&to.octets()[..], &from.octets(), rest].concat()
 }
 
 /// With an EtherType for local use, which no kernel responds to.
-pub fn test_frame(to: MacAddr, from: MacAddr) -> Vec<u8> {
+pub(crate) fn test_frame(to: MacAddr, from: MacAddr) -> Vec<u8> {
     ethernet(to, from, &[&[0x88, 0xb6][..], &[0; 46]].concat())
 }
 
@@ -67,13 +67,13 @@ fn rarp(mac: MacAddr) -> Vec<u8> {
 }
 
 impl Site {
-    pub fn create_layer2(&mut self, name: &str) {
+    pub(crate) fn create_layer2(&mut self, name: &str) {
         let command = TrafficCommand::Layer2Create { name: name.to_owned(), mtu: MTU, encrypted: false };
         self.cluster.root(command.into()).unwrap();
         self.update();
     }
 
-    pub fn raw_nic(&mut self, name: &str, host: usize, nic: Nic) -> RawNic {
+    pub(crate) fn raw_nic(&mut self, name: &str, host: usize, nic: Nic) -> RawNic {
         self.place(name, host, nic.clone());
         self.update();
         let tap = self.attach(name, host).unwrap();
@@ -82,7 +82,7 @@ impl Site {
     }
 
     /// Starts a guest that has no address yet.
-    pub fn boot_unconfigured(&mut self, name: &str, host: usize, nic: Nic) -> Guest {
+    pub(crate) fn boot_unconfigured(&mut self, name: &str, host: usize, nic: Nic) -> Guest {
         let RawNic { tap, mac } = self.raw_nic(name, host, nic);
         let mut guest = Guest::new(mac, MTU);
         guest.plug(tap.into());
@@ -90,7 +90,7 @@ impl Site {
     }
 
     /// Runs a command in the namespace with this pin.
-    pub fn in_namespace(&self, host: usize, pin: &str, command: &str) -> String {
+    pub(crate) fn in_namespace(&self, host: usize, pin: &str, command: &str) -> String {
         let host = &self.hosts[host];
         host.machine.sh(&format!("nsenter --net={}/netns/{pin} {command}", host.config.run_dir.display()))
     }
@@ -117,7 +117,7 @@ impl Site {
     }
 }
 
-pub fn wire() -> Nic {
+pub(crate) fn wire() -> Nic {
     Nic::on_network("net0", "wire")
 }
 

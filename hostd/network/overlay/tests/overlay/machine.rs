@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use nix::sched::{CloneFlags, setns, unshare};
 
 /// Far beyond what any step takes; a test that reaches it fails.
-pub const DEADLINE: Duration = Duration::from_secs(30);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
-pub struct Machine(File);
+pub(crate) struct Machine(File);
 
 impl Machine {
-    pub fn new() -> Machine {
+    pub(crate) fn new() -> Machine {
         let create = || unshare(CloneFlags::CLONE_NEWNET).map(|()| File::open("/proc/thread-self/ns/net").unwrap());
         let machine = Machine(std::thread::spawn(create).join().unwrap().expect("these tests need root"));
         machine.sh("ip link set lo up; echo 0 >/proc/sys/net/ipv4/ip_forward");
@@ -23,41 +23,41 @@ impl Machine {
     }
 
     /// Another handle of the same namespace.
-    pub fn duplicate(&self) -> Machine {
+    pub(crate) fn duplicate(&self) -> Machine {
         Machine(self.0.try_clone().unwrap())
     }
 
     /// For `ip link ... netns PATH`.
-    pub fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
     }
 
-    pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let inside = || setns(&self.0, CloneFlags::CLONE_NEWNET).map(|()| work()).unwrap();
         std::thread::scope(|scope| scope.spawn(inside).join().unwrap())
     }
 
-    pub fn try_sh(&self, lines: &str) -> Result<String, String> {
+    pub(crate) fn try_sh(&self, lines: &str) -> Result<String, String> {
         let output = self.run(|| Command::new("sh").args(["-ec", lines]).output().unwrap());
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();
         if output.status.success() { Ok(text) } else { Err(text) }
     }
 
     #[track_caller]
-    pub fn sh(&self, lines: &str) -> String {
+    pub(crate) fn sh(&self, lines: &str) -> String {
         self.try_sh(lines).unwrap_or_else(|output| panic!("{lines}: {output}"))
     }
 
-    pub fn listen(&self, address: &str) -> TcpListener {
+    pub(crate) fn listen(&self, address: &str) -> TcpListener {
         self.run(|| TcpListener::bind(address)).unwrap()
     }
 
-    pub fn connect(&self, address: impl ToString) -> io::Result<TcpStream> {
+    pub(crate) fn connect(&self, address: impl ToString) -> io::Result<TcpStream> {
         let address: SocketAddr = address.to_string().parse().unwrap();
         self.run(|| TcpStream::connect_timeout(&address, DEADLINE))
     }
 
-    pub fn udp(&self, address: &str) -> UdpSocket {
+    pub(crate) fn udp(&self, address: &str) -> UdpSocket {
         let socket = self.run(|| UdpSocket::bind(address)).unwrap();
         socket.set_read_timeout(Some(DEADLINE)).unwrap();
         socket
@@ -66,7 +66,7 @@ impl Machine {
 
 /// Sends `bytes` bytes from one end of a connection, and compares what the other receives.
 #[track_caller]
-pub fn transfer(mut from: &TcpStream, mut to: &TcpStream, bytes: usize, what: &str) {
+pub(crate) fn transfer(mut from: &TcpStream, mut to: &TcpStream, bytes: usize, what: &str) {
     let sent: Vec<u8> = (0..bytes).map(|index| (index % 251) as u8).collect();
     let mut received = vec![0; bytes];
     from.set_write_timeout(Some(DEADLINE)).and_then(|()| to.set_read_timeout(Some(DEADLINE))).unwrap();
@@ -79,14 +79,14 @@ pub fn transfer(mut from: &TcpStream, mut to: &TcpStream, bytes: usize, what: &s
 
 /// The text of the next datagram, and its sender.
 #[track_caller]
-pub fn receive(socket: &UdpSocket) -> (String, SocketAddr) {
+pub(crate) fn receive(socket: &UdpSocket) -> (String, SocketAddr) {
     let mut buffer = [0; 2048];
     let (length, from) = socket.recv_from(&mut buffer).expect("a datagram");
     (String::from_utf8_lossy(&buffer[..length]).into_owned(), from)
 }
 
 #[track_caller]
-pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
     while !condition() {
         assert!(began.elapsed() < DEADLINE, "timed out waiting until {what}");

@@ -18,7 +18,7 @@ const OTHER_MAC: MacAddr = MacAddr(2, 0, 0, 0, 0, 0x99);
 const TEST_TYPE: [u8; 2] = [0x88, 0xb6];
 
 /// Each host has `eth0` and its address on the bridge `br0`, which is the uplink of the untagged network `office`.
-pub fn site() -> Site {
+pub(crate) fn site() -> Site {
     let mut site = Site::new();
     for (number, host) in (1..).zip(&site.hosts) {
         host.machine.sh(&format!(
@@ -34,7 +34,7 @@ pub fn site() -> Site {
 }
 
 impl Site {
-    pub fn boot_static(&mut self, name: &str, host: usize, address: &str) -> Guest {
+    pub(crate) fn boot_static(&mut self, name: &str, host: usize, address: &str) -> Guest {
         let nic = Nic::on_network("net0", "office");
         self.place(name, host, nic.clone());
         self.update();
@@ -44,7 +44,7 @@ impl Site {
         guest
     }
 
-    pub fn set_profile(&mut self, name: &str, filter: NicFilter, trunk: Vec<VlanRange>) {
+    pub(crate) fn set_profile(&mut self, name: &str, filter: NicFilter, trunk: Vec<VlanRange>) {
         let (network, settings) =
             ("office".to_owned(), Some(ProfileSettings { filter: Some(filter), trunk: Some(trunk) }));
         self.cluster.root(Command::NicProfileSet { network, name: name.to_owned(), settings }).unwrap();
@@ -52,7 +52,7 @@ impl Site {
     }
 
     /// The tap of a new VM, which no guest reads.
-    pub fn raw_tap(&mut self, name: &str, host: usize, profile: &str) -> File {
+    pub(crate) fn raw_tap(&mut self, name: &str, host: usize, profile: &str) -> File {
         self.place(name, host, Nic { profile: profile.to_owned(), ..Nic::on_network("net0", "office") });
         self.update();
         let tap = self.attach(name, host).unwrap();

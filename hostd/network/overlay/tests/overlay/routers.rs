@@ -17,13 +17,13 @@ use crate::site::{INTERNET, MTU, Site};
 const ALL: &[usize] = &[0, 1, 2];
 
 impl Site {
-    pub fn change_options(&mut self, name: &str, options: OverlayOptionsChange) {
+    pub(crate) fn change_options(&mut self, name: &str, options: OverlayOptionsChange) {
         let command = TrafficCommand::OverlayChange { name: name.to_owned(), settings: Default::default(), options };
         self.cluster.root(command.into()).unwrap();
         self.update();
     }
 
-    pub fn set_router(&mut self, name: &str, router: Option<&str>) {
+    pub(crate) fn set_router(&mut self, name: &str, router: Option<&str>) {
         self.change_options(
             name,
             OverlayOptionsChange { router: Some(router.map(str::to_owned)), ..Default::default() },

@@ -13,7 +13,7 @@ use crate::machine::{DEADLINE, Machine, receive, transfer};
 use crate::site::{INTERNET, Site};
 
 /// The rules that [`flush`] needs.
-pub const SENTINEL_RULES: [&str; 2] = ["in udp 9", "out udp 9"];
+pub(crate) const SENTINEL_RULES: [&str; 2] = ["in udp 9", "out udp 9"];
 const ALL: &[usize] = &[0, 1, 2];
 
 fn parse(rules: &[impl AsRef<str>]) -> Vec<FilterRule> {
@@ -21,13 +21,13 @@ fn parse(rules: &[impl AsRef<str>]) -> Vec<FilterRule> {
 }
 
 impl Site {
-    pub fn create_group(&mut self, name: &str, rules: &[&str]) {
+    pub(crate) fn create_group(&mut self, name: &str, rules: &[&str]) {
         self.cluster.root(TrafficCommand::GroupCreate { name: name.to_owned(), rules: Vec::new() }.into()).unwrap();
         let command = TrafficCommand::GroupRulesChange { name: name.to_owned(), add: parse(rules), remove: Vec::new() };
         self.cluster.root(command.into()).unwrap();
     }
 
-    pub fn replace_rules(&mut self, name: &str, rules: &[impl AsRef<str>]) {
+    pub(crate) fn replace_rules(&mut self, name: &str, rules: &[impl AsRef<str>]) {
         let remove = self.state().rules_of(name).into_iter().collect();
         let command = TrafficCommand::GroupRulesChange { name: name.to_owned(), add: parse(rules), remove };
         self.cluster.root(command.into()).unwrap();
@@ -35,7 +35,7 @@ impl Site {
     }
 
     /// Creates an address set, or replaces its entries.
-    pub fn define_set(&mut self, name: &str, entries: &[&str]) {
+    pub(crate) fn define_set(&mut self, name: &str, entries: &[&str]) {
         let known = self.state().address_sets.get(name).map(|set| set.addresses.iter().copied().collect());
         let parse = |text: &&str| text.parse().or_else(|_| text.parse::<IpAddr>().map(Into::into)).unwrap();
         let (name, add) = (name.to_owned(), entries.iter().map(parse).collect());
@@ -47,20 +47,20 @@ impl Site {
         self.update();
     }
 
-    pub fn change_nic(&mut self, vm: &str, change: NicPolicyChange) {
+    pub(crate) fn change_nic(&mut self, vm: &str, change: NicPolicyChange) {
         let command = TrafficCommand::NicChange { vm: self.cluster.vm(vm), nic: "net0".to_owned(), change };
         self.cluster.root(command.into()).unwrap();
         self.update();
     }
 
-    pub fn set_groups(&mut self, vm: &str, groups: &[&str]) {
+    pub(crate) fn set_groups(&mut self, vm: &str, groups: &[&str]) {
         let security_groups = Some(groups.iter().map(|group| (*group).to_owned()).collect());
         self.change_nic(vm, NicPolicyChange { security_groups, ..Default::default() });
     }
 }
 
 /// Two round trips, after which the packets that were sent earlier and their responses have arrived or were dropped.
-pub fn flush(from: &Machine, to: &Machine, ip: IpAddr) {
+pub(crate) fn flush(from: &Machine, to: &Machine, ip: IpAddr) {
     let target = SocketAddr::new(ip, 9);
     let (client, server) = (from.udp(if ip.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" }), to.udp(&target.to_string()));
     for _ in 0..2 {
@@ -71,14 +71,14 @@ pub fn flush(from: &Machine, to: &Machine, ip: IpAddr) {
 }
 
 /// Connects from a fixed port.
-pub fn connect_from(machine: &Machine, port: u16, target: &str) -> TcpStream {
+pub(crate) fn connect_from(machine: &Machine, port: u16, target: &str) -> TcpStream {
     let socket = machine.run(|| rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)).unwrap();
     rustix::net::bind(&socket, &SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))).unwrap();
     rustix::net::connect(&socket, &target.parse::<SocketAddr>().unwrap()).unwrap();
     socket.into()
 }
 
-pub fn has_data(socket: impl std::os::fd::AsFd) -> bool {
+pub(crate) fn has_data(socket: impl std::os::fd::AsFd) -> bool {
     rustix::net::recv(socket, &mut [0; 1], RecvFlags::DONTWAIT | RecvFlags::PEEK).is_ok()
 }
 
@@ -211,10 +211,10 @@ fn fragmented_datagrams_pass_in_both_directions() {
 }
 
 /// The protocol, the fragment field and the start of the payload of an IPv4 packet.
-pub type Content = (u8, u16, Vec<u8>);
+pub(crate) type Content = (u8, u16, Vec<u8>);
 
 /// A frame whose last byte is `label`.
-pub fn ipv4_frame(macs: [MacAddr; 2], tag: &[u8], ips: [u8; 2], kind: Content, label: char) -> Vec<u8> {
+pub(crate) fn ipv4_frame(macs: [MacAddr; 2], tag: &[u8], ips: [u8; 2], kind: Content, label: char) -> Vec<u8> {
     let (protocol, fragment, mut payload) = kind;
     payload.resize(39, 0);
     let header = [
@@ -225,7 +225,7 @@ pub fn ipv4_frame(macs: [MacAddr; 2], tag: &[u8], ips: [u8; 2], kind: Content, l
     [&macs[1].octets()[..], &macs[0].octets(), tag, &[8, 0], &header.concat(), &payload, &[label as u8]].concat()
 }
 
-pub fn segment(protocol: u8, ports: [u16; 2], flags: u8) -> Content {
+pub(crate) fn segment(protocol: u8, ports: [u16; 2], flags: u8) -> Content {
     (protocol, 0, [&ports[0].to_be_bytes()[..], &ports[1].to_be_bytes(), &[0; 8], &[0x50, flags]].concat())
 }
 

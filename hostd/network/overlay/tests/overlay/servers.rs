@@ -32,7 +32,7 @@ impl Site {
         self.update();
     }
 
-    pub fn add_webhook(&mut self, name: &str, url: &str) {
+    pub(crate) fn add_webhook(&mut self, name: &str, url: &str) {
         let (shown_url, secret) = (url.to_owned(), Sealed(vec![1]));
         let webhook = Box::new(Webhook { shown_url, kinds: BTreeSet::new(), cloud_events: false, secret });
         self.cluster.root(Command::WebhookSet { name: name.to_owned(), webhook }).unwrap();

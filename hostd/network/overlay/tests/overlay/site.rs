@@ -20,10 +20,10 @@ use crate::cluster::Cluster;
 use crate::guest::Guest;
 use crate::machine::Machine;
 
-pub const INTERNET: &str = "198.51.100.1";
-pub const MTU: u16 = 1390;
+pub(crate) const INTERNET: &str = "198.51.100.1";
+pub(crate) const MTU: u16 = 1390;
 
-pub struct Host {
+pub(crate) struct Host {
     pub id: HostId,
     pub machine: Machine,
     pub config: Config,
@@ -31,22 +31,22 @@ pub struct Host {
 }
 
 impl Host {
-    pub fn with<T: Send>(&mut self, work: impl FnOnce(&mut Overlay) -> T + Send) -> T {
+    pub(crate) fn with<T: Send>(&mut self, work: impl FnOnce(&mut Overlay) -> T + Send) -> T {
         self.machine.run(|| work(&mut self.overlay))
     }
 
     /// Replaces the process. The new one has applied no state yet.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.overlay = Overlay::new(self.config.clone());
     }
 
     /// Runs a command in the namespace of `lan`.
-    pub fn in_network(&self, command: &str) -> String {
+    pub(crate) fn in_network(&self, command: &str) -> String {
         self.machine.sh(&format!("nsenter --net={}/netns/lan.1 {command}", self.config.run_dir.display()))
     }
 }
 
-pub struct Site {
+pub(crate) struct Site {
     pub cluster: Cluster,
     pub router: Machine,
     pub hosts: Vec<Host>,
@@ -55,12 +55,12 @@ pub struct Site {
     directory: TempDir,
 }
 
-pub fn nic() -> Nic {
+pub(crate) fn nic() -> Nic {
     Nic::on_network("net0", "lan")
 }
 
 /// Mounts a file over another, for the calling thread and those that it starts.
-pub fn cover(path: &Path, with: &Path) {
+pub(crate) fn cover(path: &Path, with: &Path) {
     mount(Some(with), path, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
 }
 
@@ -71,11 +71,11 @@ fn netd() -> PathBuf {
 }
 
 impl Site {
-    pub fn new() -> Site {
+    pub(crate) fn new() -> Site {
         Site::of(3)
     }
 
-    pub fn of(count: usize) -> Site {
+    pub(crate) fn of(count: usize) -> Site {
         // The pins of namespaces must not outlive a test that is killed.
         unshare(CloneFlags::CLONE_NEWNS).expect("these tests need root");
         mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
@@ -115,31 +115,31 @@ impl Site {
         site
     }
 
-    pub fn create_network(&mut self, name: &str, subnet: &str) {
+    pub(crate) fn create_network(&mut self, name: &str, subnet: &str) {
         let (subnet, mtu, encrypted) = (subnet.parse().ok(), Some(MTU), Some(false));
         let settings = NetworkSettings { subnet, mtu, encrypted, ..NetworkSettings::default() };
         self.cluster.root(Command::NetworkCreate { name: name.to_owned(), settings }).unwrap();
     }
 
-    pub fn change_network(&mut self, settings: NetworkSettings) {
+    pub(crate) fn change_network(&mut self, settings: NetworkSettings) {
         self.cluster.root(Command::NetworkChange { name: "lan".to_owned(), settings }).unwrap();
         self.update();
     }
 
-    pub fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         self.cluster.fold.state.clone()
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    pub fn update(&mut self) {
+    pub(crate) fn update(&mut self) {
         self.update_hosts(&Vec::from_iter(0..self.hosts.len()));
     }
 
     #[track_caller]
-    pub fn update_hosts(&mut self, hosts: &[usize]) {
+    pub(crate) fn update_hosts(&mut self, hosts: &[usize]) {
         let state = self.state();
         for host in hosts {
             let errors = self.hosts[*host].with(|overlay| {
@@ -151,11 +151,11 @@ impl Site {
     }
 
     /// Defines a VM and gives it a permit on a host. No host has applied that yet.
-    pub fn place(&mut self, name: &str, host: usize, nic: Nic) {
+    pub(crate) fn place(&mut self, name: &str, host: usize, nic: Nic) {
         self.place_with(name, host, vec![nic]);
     }
 
-    pub fn place_with(&mut self, name: &str, host: usize, nics: Vec<Nic>) {
+    pub(crate) fn place_with(&mut self, name: &str, host: usize, nics: Vec<Nic>) {
         let spec = VmSpec { nics, ..Cluster::spec(1, 64) };
         let definition = Cluster::definition(name, spec, RunStrategy::Manual);
         self.cluster.root(self.project.into_iter().fold(definition, Command::in_project)).unwrap();
@@ -164,11 +164,11 @@ impl Site {
     }
 
     /// Starts a guest, which configures itself by DHCP.
-    pub fn boot(&mut self, name: &str, host: usize) -> Guest {
+    pub(crate) fn boot(&mut self, name: &str, host: usize) -> Guest {
         self.boot_with(name, host, nic())
     }
 
-    pub fn boot_with(&mut self, name: &str, host: usize, nic: Nic) -> Guest {
+    pub(crate) fn boot_with(&mut self, name: &str, host: usize, nic: Nic) -> Guest {
         self.place(name, host, nic.clone());
         self.update();
         let mut guest = Guest::new(nic.mac_of(self.cluster.vm(name)), MTU);
@@ -178,7 +178,7 @@ impl Site {
     }
 
     /// Runs a DHCP client, and returns the lease as `ADDRESS/PREFIX ROUTER DNS DOMAIN MTU`.
-    pub fn request_lease(&self, guest: &Guest) -> String {
+    pub(crate) fn request_lease(&self, guest: &Guest) -> String {
         let script = self.path("udhcpc.sh");
         let lines = "#!/bin/sh\n[ $1 = bound ] || exit 0\nip address replace $ip/$mask dev eth0\n\
             [ -z \"$router\" ] || ip route replace default via $router\necho \"lease: $ip/$mask $router $dns $domain $mtu\"\n";
@@ -189,22 +189,27 @@ impl Site {
         output.lines().find_map(|line| line.strip_prefix("lease: ")).unwrap().to_owned()
     }
 
-    pub fn attach(&mut self, name: &str, host: usize) -> Result<OwnedFd, overlay::Error> {
+    pub(crate) fn attach(&mut self, name: &str, host: usize) -> Result<OwnedFd, overlay::Error> {
         self.attach_queues(name, host, 1).map(|mut queues| queues.remove(0))
     }
 
-    pub fn attach_queues(&mut self, name: &str, host: usize, queues: u16) -> Result<Vec<OwnedFd>, overlay::Error> {
+    pub(crate) fn attach_queues(
+        &mut self,
+        name: &str,
+        host: usize,
+        queues: u16,
+    ) -> Result<Vec<OwnedFd>, overlay::Error> {
         let (state, vm) = (self.state(), self.cluster.vm(name));
         let nic = &state.vms.get(&vm).unwrap().spec.nics[0];
         self.hosts[host].with(|overlay| overlay.attach(vm, nic, queues)).map(|(descriptors, _)| descriptors)
     }
 
-    pub fn host_of(&self, name: &str) -> usize {
+    pub(crate) fn host_of(&self, name: &str) -> usize {
         self.hosts.iter().position(|host| host.id == self.cluster.permit(name).host).unwrap()
     }
 
     /// Migrates a guest as hostd does. Only the hosts in `current` apply the events.
-    pub fn migrate(&mut self, name: &str, guest: &mut Guest, to: usize, current: &[usize]) {
+    pub(crate) fn migrate(&mut self, name: &str, guest: &mut Guest, to: usize, current: &[usize]) {
         let (vm, from, target) = (self.cluster.vm(name), self.host_of(name), self.hosts[to].id);
         let migration = self.cluster.root(Command::VmMigrate { vm, host: Some(target) }).unwrap().seq.into();
         self.update_hosts(current);

@@ -23,12 +23,12 @@ pub(super) struct FailoverRecords {
 
 impl FailoverRecords {
     /// The point of this site's failover may not have reached the repository.
-    pub fn of(state: &State, vm: VmId) -> FailoverRecords {
+    pub(crate) fn of(state: &State, vm: VmId) -> FailoverRecords {
         let points = state.unplanned_failovers.get(&vm).map(|it| it.point.clone()).into_iter().collect();
         FailoverRecords { vm: vm.to_string(), points, backups: Vec::new() }
     }
 
-    pub fn add_backups(&mut self, ledger: &[LedgerEntry]) {
+    pub(crate) fn add_backups(&mut self, ledger: &[LedgerEntry]) {
         self.backups.extend(ledger.iter().filter(|it| it.info.label.vm_id == self.vm).cloned());
     }
 
@@ -77,7 +77,7 @@ enum Standing {
 }
 
 impl Ownership {
-    pub fn of(state: &State, vm: VmId, mut files: BTreeSet<ClaimFile>) -> Ownership {
+    pub(crate) fn of(state: &State, vm: VmId, mut files: BTreeSet<ClaimFile>) -> Ownership {
         // The claim of an unplanned failover may not have reached the repository.
         files.extend(state.replicas.get(&vm).map(|it| ClaimFile::Claim(vm, it.claim.clone())));
         let ended = ObservedClaims::of(&files).remove(&vm).filter(|it| it.has_ended).and_then(|it| it.highest);
@@ -95,7 +95,7 @@ impl Ownership {
         }
     }
 
-    pub fn add_failovers(&mut self, records: &FailoverRecords, backups: &[&LedgerEntry]) {
+    pub(crate) fn add_failovers(&mut self, records: &FailoverRecords, backups: &[&LedgerEntry]) {
         for point in &records.points {
             self.claims.insert(point.claim, point.site.to_string());
             let Some(base) = records.backup_of(point) else { continue };
@@ -110,7 +110,7 @@ impl Ownership {
     }
 
     /// Whether an unplanned failover follows all `backups`, and its recovery point is unknown.
-    pub fn lacks_failover(&self, records: &FailoverRecords, backups: &[&LedgerEntry]) -> bool {
+    pub(crate) fn lacks_failover(&self, records: &FailoverRecords, backups: &[&LedgerEntry]) -> bool {
         let last = backups.iter().filter_map(|it| it.provenance.as_ref()).map(|it| it.claim).max().unwrap_or(0);
         let recorded = records.points.iter().map(|it| it.claim).filter(|claim| *claim > last);
         recorded.chain(self.large_step_after(last)).any(|claim| !self.failovers.contains_key(&claim))
@@ -122,7 +122,7 @@ impl Ownership {
 
     /// The claim of each backup that has a provenance, by position. A backup from before or after the replication has
     /// none, and gets the adjacent claim of its site where that is certain, so that no clock has to order it.
-    pub fn recorded_claims(&self, backups: &[&LedgerEntry]) -> BTreeMap<usize, u64> {
+    pub(crate) fn recorded_claims(&self, backups: &[&LedgerEntry]) -> BTreeMap<usize, u64> {
         let claim_of = |entry: &LedgerEntry| match entry.provenance.as_ref()?.claim {
             0 => Some(self.adjacent_claim(&entry.info.label.site).unwrap_or(0)),
             claim => Some(claim),
@@ -158,7 +158,7 @@ impl Ownership {
 
     /// `backups` are oldest first. `made_under` has the claim numbers in the manifests that were read, by position. That
     /// number is 0 both for a standby and for a VM that is not replicated.
-    pub fn choose(&self, backups: &[BackupView], made_under: &BTreeMap<usize, u64>) -> Choice {
+    pub(crate) fn choose(&self, backups: &[BackupView], made_under: &BTreeMap<usize, u64>) -> Choice {
         let mut holders: BTreeSet<&String> = self.claims.values().collect();
         // Without the first claim, any site may have run the VM.
         let may_have_run = |it: &&BackupView| !self.claims.contains_key(&1) || self.is_from_primary(it);

@@ -40,7 +40,7 @@ pub(super) enum Bind {
 }
 
 impl Server {
-    pub async fn connect(
+    pub(crate) async fn connect(
         url: &str,
         directory: &LdapDirectory,
         tls: &ClientConfig,
@@ -67,7 +67,7 @@ impl Server {
     }
 
     /// Without a search account, the connection keeps its current identity.
-    pub async fn bind_search_account(
+    pub(crate) async fn bind_search_account(
         &mut self,
         directory: &LdapDirectory,
         secret: Option<&SecretText>,
@@ -80,7 +80,7 @@ impl Server {
         }
     }
 
-    pub async fn bind(&mut self, dn: &str, password: &SecretText) -> Result<Bind, String> {
+    pub(crate) async fn bind(&mut self, dn: &str, password: &SecretText) -> Result<Bind, String> {
         match self.ldap.simple_bind(dn, password.expose()).await.and_then(ldap3::LdapResult::success) {
             Ok(_) => Ok(Bind::Accepted),
             Err(LdapError::LdapResult { result }) if BIND_REJECTED.contains(&result.rc) => {
@@ -91,12 +91,12 @@ impl Server {
     }
 
     /// Whether any entry below `base` has the attribute.
-    pub async fn shows_attribute(&mut self, base: &str, attribute: &str) -> Result<bool, String> {
+    pub(crate) async fn shows_attribute(&mut self, base: &str, attribute: &str) -> Result<bool, String> {
         self.has_match(base, &format!("({attribute}=*)")).await
     }
 
     /// Whether any entry below `base` matches the filter.
-    pub async fn has_match(&mut self, base: &str, filter: &str) -> Result<bool, String> {
+    pub(crate) async fn has_match(&mut self, base: &str, filter: &str) -> Result<bool, String> {
         let failed = |error: LdapError| format!("a search for {filter} below {base} fails: {error}");
         let wanted = vec!["objectClass".to_owned()];
         let ldap = self.ldap.with_search_options(SearchOptions::new().sizelimit(1));
@@ -107,7 +107,7 @@ impl Server {
         found.1.success().map(|_| false).map_err(failed)
     }
 
-    pub async fn search(
+    pub(crate) async fn search(
         &mut self,
         base: &str,
         scope: Scope,

@@ -22,19 +22,19 @@ const TYPED_END: &str = "all-''done";
 const END: &str = "all-done";
 
 /// Reads a console's log from its beginning or from where it was read up to.
-pub struct Log {
+pub(crate) struct Log {
     path: PathBuf,
     /// Bytes that were looked at.
     read: usize,
 }
 
 impl Log {
-    pub fn of(directory: &Path) -> Self {
+    pub(crate) fn of(directory: &Path) -> Self {
         Self { path: peer::console_log(directory), read: 0 }
     }
 
     /// Waits until the log holds `text` behind what was read; what came up to it and in its line, and when it was seen.
-    pub fn until(&mut self, text: &str, child: &mut Child) -> Result<(Instant, String)> {
+    pub(crate) fn until(&mut self, text: &str, child: &mut Child) -> Result<(Instant, String)> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let bytes = std::fs::read(&self.path).unwrap_or_default();
@@ -64,12 +64,12 @@ fn up_to<'a>(text: &'a str, wanted: &str) -> Option<&'a str> {
 
 /// Input to a guest's serial line. Output is read and discarded, because the program blocks on a console that does not
 /// read.
-pub struct Keyboard {
+pub(crate) struct Keyboard {
     stream: UnixStream,
 }
 
 impl Keyboard {
-    pub fn of(peer: Peer, directory: &Path) -> Result<Self> {
+    pub(crate) fn of(peer: Peer, directory: &Path) -> Result<Self> {
         let stream = match peer {
             Peer::Vmm => wire::attach(&peer::control(directory), json!({"method": "console_attach"}))?,
             Peer::Pc | Peer::Q35 | Peer::Microvm => wire::connect(&peer::serial(directory))?,
@@ -84,17 +84,17 @@ impl Keyboard {
     }
 
     /// Has the guest's shell do a line. It has ended when [`finished`] finds its end.
-    pub fn type_line(&mut self, line: &str) -> Result<()> {
+    pub(crate) fn type_line(&mut self, line: &str) -> Result<()> {
         self.type_text(&format!("sh {line}; echo {TYPED_END}\n"))
     }
 
-    pub fn type_text(&mut self, text: &str) -> Result<()> {
+    pub(crate) fn type_text(&mut self, text: &str) -> Result<()> {
         self.stream.write_all(text.as_bytes()).context("type on the guest's console")
     }
 }
 
 /// Waits for a typed line to finish and returns its output.
-pub fn finished(log: &mut Log, child: &mut Child) -> Result<String> {
+pub(crate) fn finished(log: &mut Log, child: &mut Child) -> Result<String> {
     Ok(log.until(END, child)?.1)
 }
 

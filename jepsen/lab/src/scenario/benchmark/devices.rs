@@ -25,14 +25,14 @@ mod ioctl {
 }
 
 /// A RAM-backed block device, so that the benchmark measures the VMM and not the storage.
-pub struct Disk {
+pub(crate) struct Disk {
     pub device: PathBuf,
     /// Length of the archive behind [`PROGRAM_AT_MIB`] that holds this program and its libraries, for the guest.
     pub program_mib: u64,
 }
 
 impl Disk {
-    pub fn make(directory: &Path) -> Result<Disk> {
+    pub(crate) fn make(directory: &Path) -> Result<Disk> {
         let path = directory.join("disk");
         let file = File::create(&path).context("create the disk")?;
         file.set_len(DISK_MIB << 20).context("set the disk size")?;
@@ -73,12 +73,12 @@ fn own_files() -> Result<Vec<PathBuf>> {
 }
 
 /// A tap in the host's bridge. Closing every copy of the descriptor removes it.
-pub struct Tap {
+pub(crate) struct Tap {
     descriptor: OwnedFd,
 }
 
 impl Tap {
-    pub fn plug() -> Result<Tap> {
+    pub(crate) fn plug() -> Result<Tap> {
         let file = File::options().read(true).write(true).open(TUN).with_context(|| format!("open {TUN}"))?;
         // SAFETY: ifreq is plain data; all zeros is an empty name and no flags.
         let mut request: nix::libc::ifreq = unsafe { std::mem::zeroed() };
@@ -97,7 +97,7 @@ impl Tap {
     }
 
     /// Makes the descriptor inheritable and returns its number. This process still owns the tap.
-    pub fn hand_over(&self) -> Result<RawFd> {
+    pub(crate) fn hand_over(&self) -> Result<RawFd> {
         fcntl_setfd(&self.descriptor, FdFlags::empty()).context("hand a tap over")?;
         Ok(self.descriptor.as_raw_fd())
     }

@@ -9,7 +9,7 @@ use super::peer::Peer;
 /// In the order of the table's rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Measure {
+pub(crate) enum Measure {
     /// From the start of the process to the first line of the guest's init on its console.
     InitS,
     /// Memory of the process beyond guest RAM: its share of what it maps ([`super::memory`]).
@@ -30,7 +30,7 @@ pub enum Measure {
 }
 
 impl Measure {
-    pub const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::InitS,
         Self::PssMib,
         Self::PrivateMib,
@@ -69,11 +69,11 @@ impl Measure {
     }
 }
 
-pub type Figures = BTreeMap<Measure, f64>;
+pub(crate) type Figures = BTreeMap<Measure, f64>;
 
 /// One turn of one program.
 #[derive(Debug, Clone)]
-pub struct Turn {
+pub(crate) struct Turn {
     pub round: u32,
     pub peer: Peer,
     pub vcpus: u32,
@@ -81,13 +81,13 @@ pub struct Turn {
 }
 
 /// All figures of a turn, for the eye.
-pub fn line(figures: &Figures) -> String {
+pub(crate) fn line(figures: &Figures) -> String {
     let text = |(measure, value): (&Measure, &f64)| format!("{}: {}", measure.label().0, measure.text(*value));
     figures.iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
 /// Medians of each program, and the vmm's figures divided by those of each machine type of QEMU in the same round: median, least, most.
-pub fn table(turns: &[Turn]) -> String {
+pub(crate) fn table(turns: &[Turn]) -> String {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::ASCII_MARKDOWN);
     let others = || Peer::ALL.into_iter().filter(|peer| *peer != Peer::Vmm);

@@ -15,17 +15,17 @@ use rustix::fs::OFlags;
 use super::figures::{Figures, Measure};
 
 /// Where on the disk this program is; the disk before it is written to.
-pub const PROGRAM_AT_MIB: u64 = 64;
+pub(crate) const PROGRAM_AT_MIB: u64 = 64;
 const BLOCK_BYTES: usize = 4096;
 /// The first blocks are the guest's own: it writes a stamp there every second.
 const FIRST_BLOCK: u64 = 256;
 const LAST_BLOCK: u64 = (PROGRAM_AT_MIB << 20) / BLOCK_BYTES as u64;
 const SEGMENT_BYTES: usize = 64 << 10;
 /// Before the figures in what the program prints, so that they are found among a console's other lines.
-pub const RESULT_PREFIX: &str = "beside-figures ";
+pub(crate) const RESULT_PREFIX: &str = "beside-figures ";
 
 #[derive(Debug, clap::Subcommand)]
-pub enum InGuestTask {
+pub(crate) enum InGuestTask {
     /// Read and write 4 KiB of a disk past the page cache, one request at a time.
     Blocks {
         #[arg(long)]
@@ -43,7 +43,7 @@ pub enum InGuestTask {
     },
 }
 
-pub fn perform(task: &InGuestTask) -> Result<String> {
+pub(crate) fn perform(task: &InGuestTask) -> Result<String> {
     match task {
         InGuestTask::Blocks { device, seconds } => {
             Ok(format!("{RESULT_PREFIX}{}", serde_json::to_string(&blocks(device, *seconds)?)?))
@@ -105,7 +105,7 @@ fn send(to: SocketAddr, seconds: u64) -> Result<()> {
 }
 
 /// Parses the figures from console output.
-pub fn figures_in(output: &str) -> Result<Figures> {
+pub(crate) fn figures_in(output: &str) -> Result<Figures> {
     let line = output.lines().find_map(|line| line.split_once(RESULT_PREFIX)).map(|(_, figures)| figures.trim());
     let figures: Figures = serde_json::from_str(line.with_context(|| format!("no figures in {output:?}"))?)?;
     ensure!(!figures.is_empty(), "no figures in {output:?}");

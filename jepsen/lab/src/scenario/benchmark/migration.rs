@@ -21,13 +21,13 @@ const QEMU_LIMIT: Duration = Duration::from_secs(240);
 /// A pipe's usual size.
 const PIPE_BYTES: usize = 64 << 10;
 
-pub struct MigrationTimes {
+pub(crate) struct MigrationTimes {
     pub total: Duration,
     pub downtime: Duration,
 }
 
 /// The directories identify the two ends. Times are taken when the programs' events arrive here.
-pub fn migrate_guest(peer: Peer, from: &Path, to: &Path) -> Result<MigrationTimes> {
+pub(crate) fn migrate_guest(peer: Peer, from: &Path, to: &Path) -> Result<MigrationTimes> {
     match peer {
         Peer::Vmm => vmm(from, to),
         Peer::Pc | Peer::Q35 | Peer::Microvm => qemu(from, to),

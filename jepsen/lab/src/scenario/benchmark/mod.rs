@@ -7,10 +7,10 @@
 pub(super) mod console;
 pub(super) mod devices;
 mod figures;
-pub mod guest;
+pub(crate) mod guest;
 pub(super) mod migration;
 pub(super) mod peer;
-pub mod turn;
+pub(crate) mod turn;
 pub(super) mod wire;
 
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ const QEMU_TRIES: u32 = 2;
 /// Failed turns per program.
 type FailedTurns = BTreeMap<&'static str, u32>;
 
-pub async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
     let (mut turns, mut broken) = (Vec::new(), BTreeMap::new());
     let result = take_turns(stage, rounds, &mut turns, &mut broken).await;
     println!("\n{}", figures::table(&turns));

@@ -10,16 +10,16 @@ use serde_json::json;
 use super::super::guest::{INITRD, KERNEL};
 use crate::machine::EMULATOR;
 
-pub const RAM_MIB: u64 = 192;
+pub(crate) const RAM_MIB: u64 = 192;
 const UUID: &str = "6f2d1a34-5b1c-4f0e-9d3a-0a4f5e7b8c9d";
 const MAC: &str = "52:54:00:77:00:64";
 const CMDLINE: &str = "console=ttyS0 quiet address=10.77.0.100/24";
 /// Epochs of a guest: where it starts, and where it is moved to.
-pub const EPOCHS: [u64; 2] = [1, 2];
+pub(crate) const EPOCHS: [u64; 2] = [1, 2];
 
 /// The vmm, and QEMU by machine type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Peer {
+pub(crate) enum Peer {
     Vmm,
     Pc,
     Q35,
@@ -27,7 +27,7 @@ pub enum Peer {
 }
 
 /// One process: which guest, where its files are, what it gets from the host.
-pub struct Order<'a> {
+pub(crate) struct Order<'a> {
     pub vcpus: u32,
     /// Of its own, and empty.
     pub directory: &'a Path,
@@ -38,33 +38,33 @@ pub struct Order<'a> {
 }
 
 /// The guest's serial output.
-pub fn console_log(directory: &Path) -> PathBuf {
+pub(crate) fn console_log(directory: &Path) -> PathBuf {
     directory.join("console.log")
 }
 
 /// The control socket of a vmm, the monitor of a QEMU.
-pub fn control(directory: &Path) -> PathBuf {
+pub(crate) fn control(directory: &Path) -> PathBuf {
     directory.join("control")
 }
 
 /// Where a QEMU's serial line is, for typing.
-pub fn serial(directory: &Path) -> PathBuf {
+pub(crate) fn serial(directory: &Path) -> PathBuf {
     directory.join("serial")
 }
 
 /// Where a QEMU waits for its guest.
-pub fn incoming(directory: &Path) -> PathBuf {
+pub(crate) fn incoming(directory: &Path) -> PathBuf {
     directory.join("incoming")
 }
 
-pub fn started_marker(directory: &Path, epoch: u64) -> PathBuf {
+pub(crate) fn started_marker(directory: &Path, epoch: u64) -> PathBuf {
     directory.join(format!("started-{epoch}"))
 }
 
 impl Peer {
-    pub const ALL: [Self; 4] = [Self::Vmm, Self::Pc, Self::Q35, Self::Microvm];
+    pub(crate) const ALL: [Self; 4] = [Self::Vmm, Self::Pc, Self::Q35, Self::Microvm];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Vmm => "vmm",
             Self::Pc => "pc",
@@ -73,7 +73,7 @@ impl Peer {
         }
     }
 
-    pub fn command(self, order: &Order<'_>) -> Result<Command> {
+    pub(crate) fn command(self, order: &Order<'_>) -> Result<Command> {
         match self {
             Self::Vmm => vmm(order),
             Self::Pc => Ok(qemu("pc", order)),
@@ -115,7 +115,7 @@ fn vmm(order: &Order<'_>) -> Result<Command> {
 }
 
 /// QEMU with its serial line, its monitor and its migration socket in `directory`.
-pub fn qemu_without_devices(machine: &str, directory: &Path, is_incoming: bool) -> Command {
+pub(crate) fn qemu_without_devices(machine: &str, directory: &Path, is_incoming: bool) -> Command {
     let path = |path: PathBuf| path.display().to_string();
     let log = path(console_log(directory));
     let mut command = Command::new(format!("/usr/bin/{EMULATOR}"));

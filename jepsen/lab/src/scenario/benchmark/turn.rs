@@ -21,7 +21,7 @@ use super::wire::Wire;
 use crate::scenario::memory::{MemoryOverhead, beyond_ram};
 
 /// In memory, as is all that a turn leaves behind.
-pub const DIRECTORY: &str = "/run/beside";
+pub(crate) const DIRECTORY: &str = "/run/beside";
 /// For each pattern of requests, and for the network.
 const SECONDS: u64 = 3;
 /// The guest counts once a second and is idle by then.
@@ -29,7 +29,7 @@ const AT_REST: &str = " n=15 ";
 const RECEIVER_ADDRESS: &str = "10.77.0.1:9000";
 
 #[derive(Debug, clap::Args)]
-pub struct TurnOptions {
+pub(crate) struct TurnOptions {
     #[arg(long, value_enum)]
     peer: Peer,
     #[arg(long)]
@@ -62,7 +62,7 @@ impl Drop for Running {
 }
 
 /// Takes a turn; its figures as JSON.
-pub fn take(options: &TurnOptions) -> Result<String> {
+pub(crate) fn take(options: &TurnOptions) -> Result<String> {
     let directory = Path::new(DIRECTORY);
     let taken = measured(options, directory);
     let output = |name: &str| std::fs::read_to_string(directory.join(name).join("output")).unwrap_or_default();

@@ -17,7 +17,7 @@ const MAX_LINE_BYTES: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const ID: u64 = 7;
 
-pub struct Wire {
+pub(crate) struct Wire {
     writer: UnixStream,
     lines: Receiver<(Instant, Value)>,
     /// Messages received while waiting for another.
@@ -26,7 +26,7 @@ pub struct Wire {
 
 impl Wire {
     /// Connects, once the program listens.
-    pub fn connect(socket: &Path) -> Result<Self> {
+    pub(crate) fn connect(socket: &Path) -> Result<Self> {
         let writer = connect(socket)?;
         let mut reader = BufReader::new(writer.try_clone().context("duplicate a connection")?);
         let (sender, lines) = mpsc::channel();
@@ -45,7 +45,7 @@ impl Wire {
     }
 
     /// Sends a request and returns its result. Requests are sequential, so one ID suffices.
-    pub fn request(&mut self, mut request: Value) -> Result<Value> {
+    pub(crate) fn request(&mut self, mut request: Value) -> Result<Value> {
         request["id"] = ID.into();
         self.writer.write_all(format!("{request}\n").as_bytes()).with_context(|| format!("send {request}"))?;
         let (_, mut response) = self.wait(&format!("the answer to {request}"), |message| message["id"] == ID)?;
@@ -60,7 +60,7 @@ impl Wire {
     }
 
     /// Returns the next matching message, buffered or new, and its arrival time.
-    pub fn wait(&mut self, what: &str, fits: impl Fn(&Value) -> bool) -> Result<(Instant, Value)> {
+    pub(crate) fn wait(&mut self, what: &str, fits: impl Fn(&Value) -> bool) -> Result<(Instant, Value)> {
         if let Some(at) = self.kept.iter().position(|(_, message)| fits(message)) {
             return self.kept.remove(at).context("a message that is there");
         }
@@ -84,7 +84,7 @@ impl Drop for Wire {
 }
 
 /// Sends a request on a new connection, which carries raw bytes after the response.
-pub fn attach(socket: &Path, mut request: Value) -> Result<UnixStream> {
+pub(crate) fn attach(socket: &Path, mut request: Value) -> Result<UnixStream> {
     let mut stream = connect(socket)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     request["id"] = ID.into();
@@ -113,7 +113,7 @@ fn line(stream: &mut UnixStream) -> Result<Vec<u8>> {
     bail!("the response exceeds {MAX_LINE_BYTES} bytes")
 }
 
-pub fn connect(socket: &Path) -> Result<UnixStream> {
+pub(crate) fn connect(socket: &Path) -> Result<UnixStream> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         match UnixStream::connect(socket) {

@@ -62,7 +62,7 @@ impl Drop for CephCluster {
     }
 }
 
-pub async fn run(stage: &Stage, migrations: u32) -> Result<()> {
+pub(crate) async fn run(stage: &Stage, migrations: u32) -> Result<()> {
     let cluster = CephCluster::start(stage).await?;
     for host in stage.hosts() {
         stage.push(host, &cluster.directory.join("key"), "/root/domains/ceph-key").await?;

@@ -8,7 +8,7 @@ use crate::state::HostId;
 
 const MIGRATION_TARGET: HostId = HostId(3);
 
-pub async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &Stage) -> Result<()> {
     let steps = [
         (SERVER, "serve"),
         (CLIENT_HOST, "start-multipathd"),

@@ -8,7 +8,7 @@ use crate::control::PowerAction;
 use crate::scenario::stage::Stage;
 use crate::state::HostId;
 
-pub async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &Stage) -> Result<()> {
     let step = async |host: HostId, step: &str| script(stage, host, &format!("eviction {step}")).await;
     step(SERVER, "serve").await?;
     for host in stage.hosts() {

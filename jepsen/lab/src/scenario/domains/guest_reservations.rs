@@ -14,7 +14,7 @@ const SURVIVOR: HostId = CLIENT_HOST;
 const VICTIM: HostId = HostId(3);
 const BOTH: &[HostId] = &[SURVIVOR, VICTIM];
 
-pub async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &Stage) -> Result<()> {
     let tools = image::guest_scsi_tools(&stage.dir, &mut |text| stage.log_step(text))?;
     let fence_agent = stage.dir.root().join("fence-scsi.gz");
     image::run(Command::new(format!("{SCRIPTS}/pack-fence-scsi")).arg(&fence_agent))?;

@@ -9,7 +9,7 @@ use super::super::stage::Stage;
 use super::{SERVER, script, spm};
 use crate::control::LinkChange;
 
-pub async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &Stage) -> Result<()> {
     let (lost, _) = spm::holder(stage).await?;
     let successor = stage.hosts().find(|host| ![SERVER, lost].contains(host)).context("too few hosts")?;
     let runs = async |host| stage.run(host, &["pidof", "vmm"]).await.map(|done| done.code == 0);

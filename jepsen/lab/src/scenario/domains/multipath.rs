@@ -5,7 +5,7 @@ use anyhow::Result;
 use super::{CLIENT_HOST, SERVER, script};
 use crate::scenario::stage::Stage;
 
-pub async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &Stage) -> Result<()> {
     for host in stage.hosts().filter(|host| *host != CLIENT_HOST) {
         script(stage, host, "multipath start-multipathd").await?;
     }

@@ -23,7 +23,7 @@ enum Fault {
     Off,
 }
 
-pub async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &Stage) -> Result<()> {
     let mut table = Table::default();
     for blow in [Fault::Paused, Fault::Cut, Fault::Off] {
         table.row(&format!("SPM {blow:?}"), lose(stage, blow).await?, "each job once");
@@ -51,19 +51,19 @@ async fn events(stage: &Stage, after: u64, kind: &str) -> Result<Vec<Value>> {
 }
 
 /// The SPM, once all hosts are up, and the seq then.
-pub async fn holder(stage: &Stage) -> Result<(HostId, u64)> {
+pub(crate) async fn holder(stage: &Stage) -> Result<(HostId, u64)> {
     stage.hosts_are_up().await?;
     let shown = stage.query(SERVER, &["storage", "show", "san"]).await?;
     let host = shown["item"]["keeper"].as_str().and_then(|name| name.parse().ok());
     host.zip(shown["applied_seq"].as_u64()).context("there is no SPM")
 }
 
-pub async fn fence(stage: &Stage, host: HostId) -> Result<()> {
+pub(crate) async fn fence(stage: &Stage, host: HostId) -> Result<()> {
     fence_from(stage, SERVER, host).await
 }
 
 /// Confirms on `via` that `host` is off.
-pub async fn fence_from(stage: &Stage, via: HostId, host: HostId) -> Result<()> {
+pub(crate) async fn fence_from(stage: &Stage, via: HostId, host: HostId) -> Result<()> {
     let fence = format!("quorate host fence {host} --confirm-off");
     stage.until("it is fenced", TIMEOUT, async || stage.sh(via, &fence).await.map(|_| Some(()))).await
 }

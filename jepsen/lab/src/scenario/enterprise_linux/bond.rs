@@ -10,7 +10,7 @@ const NETWORK_STATE: &str =
     "set -e; ls /sys/class/net | grep -e ^en -e ^bond0; ip -4 -brief address show to 10.77.0.0/24
     ip route show default | cut -d' ' -f1-5; find /etc/NetworkManager -type f -exec md5sum {} + | sort";
 
-pub async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &Stage) -> Result<()> {
     in_maintenance(stage, VICTIM_HOST, change_network(stage)).await
 }
 

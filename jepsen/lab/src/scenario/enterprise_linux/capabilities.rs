@@ -10,7 +10,7 @@ use crate::state::EL_HOSTS;
 const MISSING: [&str; 3] = ["io-uring", "landlock", "pressure"];
 const AVAILABLE: [&str; 2] = ["wireguard", "cgroup-v2"];
 
-pub async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &Stage) -> Result<()> {
     for host in EL_HOSTS {
         let read = async || {
             let shown = stage.query(ADMIN_HOST, &["host", "show", &host.to_string()]).await?;

@@ -12,7 +12,7 @@ use crate::state::HostId;
 const DISK: &str = "shared1";
 
 /// The host stays off, which leaves more CPU time for the others.
-pub async fn run(stage: &Stage) -> Result<()> {
+pub(crate) async fn run(stage: &Stage) -> Result<()> {
     match host_status(stage, DEBIAN_HOST).await? {
         Some(_) => in_maintenance(stage, DEBIAN_HOST, lose_host(stage)).await,
         None => lose_host(stage).await,

@@ -12,7 +12,7 @@ use crate::state::HostId;
 const EL_HOST: HostId = HostId(2);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Firmware {
+pub(crate) enum Firmware {
     Bios,
     Uefi,
 }
@@ -26,7 +26,7 @@ async fn join_debian_host(stage: &Stage) -> Result<()> {
     wait_until_up(stage, DEBIAN_HOST).await
 }
 
-pub async fn migrate(stage: &Stage, firmware: Firmware) -> Result<()> {
+pub(crate) async fn migrate(stage: &Stage, firmware: Firmware) -> Result<()> {
     let (name, el_file, debian_file) = match firmware {
         Firmware::Bios => ("bios", "seabios/bios-256k.bin", "seabios/bios-256k.bin"),
         Firmware::Uefi => ("uefi", "edk2/ovmf/OVMF_CODE.fd", "OVMF/OVMF_CODE_4M.fd"),
@@ -74,7 +74,7 @@ pub async fn migrate(stage: &Stage, firmware: Firmware) -> Result<()> {
     Ok(())
 }
 
-pub async fn upgrade(stage: &Stage) -> Result<()> {
+pub(crate) async fn upgrade(stage: &Stage) -> Result<()> {
     join_debian_host(stage).await?;
     let spec = GuestSpec { vcpus: 1, disks: &[], address: None, agent: true, lease: false };
     let guests = try_join_all([EL_HOST, DEBIAN_HOST].map(async |host| {

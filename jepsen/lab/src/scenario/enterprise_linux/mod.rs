@@ -35,7 +35,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Those that can damage a host come last. UEFI sometimes crashes the emulator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Part {
+pub(crate) enum Part {
     /// A second `host add` changes nothing.
     RepeatedAdd,
     /// `host show` and `host check` report what the kernel lacks.
@@ -58,13 +58,13 @@ pub enum Part {
     UefiGuest,
 }
 
-pub fn needs_debian_host(parts: &[Part]) -> bool {
+pub(crate) fn needs_debian_host(parts: &[Part]) -> bool {
     let needs_it = |part: &Part| matches!(part, Part::FirstGuest | Part::BiosGuest | Part::Upgrade | Part::UefiGuest);
     parts.is_empty() || parts.iter().any(needs_it)
 }
 
 /// Runs all parts if `parts` is empty.
-pub async fn run(stage: &Stage, parts: &[Part], has_site: bool) -> Result<()> {
+pub(crate) async fn run(stage: &Stage, parts: &[Part], has_site: bool) -> Result<()> {
     let is_selected = |part: &Part| parts.is_empty() || parts.contains(part);
     let started = Instant::now();
     if !has_site && let Err(error) = setup::form_site(stage, is_selected(&Part::Upgrade)).await {

@@ -21,7 +21,7 @@ const SETTINGS: &str = r#"trust_clock = true
 allowed_paths = ["/usr/share/quorate/images", "/dev/vdc", "/dev/vdg", "/dev/vdh"]
 "#;
 
-pub async fn form_site(stage: &Stage, has_upgrade: bool) -> Result<()> {
+pub(crate) async fn form_site(stage: &Stage, has_upgrade: bool) -> Result<()> {
     stage.log_step("build the packages and their repositories");
     write_disk(stage, has_upgrade)?;
     // A host's agent responds before the boot has finished.

@@ -41,7 +41,7 @@ fn commands() -> Result<[String; 5]> {
     commands.try_into().map_err(|commands| anyhow!("the tutorial must have five commands, but has {commands:?}"))
 }
 
-pub async fn add_hosts(stage: &Stage) -> Result<()> {
+pub(crate) async fn add_hosts(stage: &Stage) -> Result<()> {
     let [install, init, add, ..] = commands()?;
     for command in [install, init, add] {
         shell(stage, ADMIN_HOST, &command).await?;
@@ -49,7 +49,7 @@ pub async fn add_hosts(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-pub async fn repeat_host_add(stage: &Stage) -> Result<()> {
+pub(crate) async fn repeat_host_add(stage: &Stage) -> Result<()> {
     let [_, _, add, ..] = commands()?;
     let read_state = async || {
         let hosts = try_join_all(EL_HOSTS.map(|host| stage.sh(host, HOST_STATE))).await?;
@@ -65,7 +65,7 @@ pub async fn repeat_host_add(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-pub async fn start_first_guest(stage: &Stage) -> Result<()> {
+pub(crate) async fn start_first_guest(stage: &Stage) -> Result<()> {
     let [.., create_domain, create_vm] = commands()?;
     shell(stage, ADMIN_HOST, &create_domain).await?;
     shell(stage, ADMIN_HOST, &create_vm).await?;

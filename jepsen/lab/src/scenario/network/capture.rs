@@ -12,11 +12,11 @@ use crate::scenario::stage::Stage;
 use crate::state::HostId;
 
 /// The guests fill their pings with this byte.
-pub const MARKER_BYTE: u8 = 0xa5;
+pub(crate) const MARKER_BYTE: u8 = 0xa5;
 const MARKER: [u8; 64] = [MARKER_BYTE; 64];
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct FrameCounts {
+pub(crate) struct FrameCounts {
     /// WireGuard data messages that are large enough for a guest packet of the MTU.
     pub full_size_wireguard: usize,
     pub with_marker: usize,
@@ -33,14 +33,14 @@ impl FrameCounts {
     }
 }
 
-pub struct Capture {
+pub(crate) struct Capture {
     /// Dropping the sender stops the reader.
     running: Sender<()>,
     reader: JoinHandle<FrameCounts>,
 }
 
 impl Capture {
-    pub fn start(stage: &Stage, host: HostId) -> Result<Capture> {
+    pub(crate) fn start(stage: &Stage, host: HostId) -> Result<Capture> {
         let socket = net::open_inside(&lab_netns(stage), || net::packet_socket(&host.tap()))?;
         let (running, stop_signal) = mpsc::channel();
         let reader = std::thread::spawn(move || {
@@ -59,7 +59,7 @@ impl Capture {
         Ok(Capture { running, reader })
     }
 
-    pub fn stop(self) -> Result<FrameCounts> {
+    pub(crate) fn stop(self) -> Result<FrameCounts> {
         drop(self.running);
         self.reader.join().ok().context("the capture thread panicked")
     }

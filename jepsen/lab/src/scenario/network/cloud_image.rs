@@ -37,7 +37,7 @@ const LONG_TIMEOUT_S: u64 = 2400;
 const LOGIN_INTERVAL: Duration = Duration::from_secs(20);
 const SSH_OUTPUT: &str = "/root/download.out";
 
-pub async fn run(stage: &Stage, image: Option<&Path>, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &Stage, image: Option<&Path>, runs: u32) -> Result<()> {
     let mut table = Table::default();
     let image = image.map_or_else(|| build_image(stage), |path| Ok(path.to_owned()))?;
     let bytes = image.metadata().with_context(|| format!("read the image {}", image.display()))?.len();

@@ -22,7 +22,7 @@ const SEND_BUFFER_BYTES: usize = 16 << 10;
 /// More than the send buffer holds, so the server can write this much only if the guest acknowledges data.
 const PROGRESS_BYTES: usize = 8 * SEND_BUFFER_BYTES;
 
-pub struct Download {
+pub(crate) struct Download {
     written_bytes: watch::Receiver<usize>,
     /// Dropping the sender ends the download.
     running: oneshot::Sender<()>,
@@ -30,10 +30,10 @@ pub struct Download {
 }
 
 /// The data of a finished download.
-pub struct SentData(Vec<u8>);
+pub(crate) struct SentData(Vec<u8>);
 
 impl Download {
-    pub fn start(mut connection: TcpStream) -> Result<Download> {
+    pub(crate) fn start(mut connection: TcpStream) -> Result<Download> {
         rustix::net::sockopt::set_socket_send_buffer_size(&connection, SEND_BUFFER_BYTES).context("set SO_SNDBUF")?;
         let (progress, written_bytes) = watch::channel(0);
         let (running, mut stop_signal) = oneshot::channel();
@@ -51,7 +51,7 @@ impl Download {
         Ok(Download { written_bytes, running, task })
     }
 
-    pub async fn wait_for_progress(&mut self) -> Result<()> {
+    pub(crate) async fn wait_for_progress(&mut self) -> Result<()> {
         let goal = *self.written_bytes.borrow() + PROGRESS_BYTES;
         let progress = tokio::time::timeout(TIMEOUT, self.written_bytes.wait_for(|written| *written >= goal));
         if progress.await.context("the connection stalled")?.is_err() {
@@ -62,7 +62,7 @@ impl Download {
     }
 
     /// Sends EOF. The connection can still receive.
-    pub async fn finish(self) -> Result<(SentData, TcpStream)> {
+    pub(crate) async fn finish(self) -> Result<(SentData, TcpStream)> {
         drop(self.running);
         tokio::time::timeout(TIMEOUT, self.task).await.context("the download stalled at its end")??
     }
@@ -71,7 +71,7 @@ impl Download {
 impl SentData {
     /// Requires that the guest got all data, through the server's only connection. `received` is the output of
     /// `sha256sum` in the guest.
-    pub fn verify(&self, received: &str, server: &Server, table: &mut Table) -> Result<()> {
+    pub(crate) fn verify(&self, received: &str, server: &Server, table: &mut Table) -> Result<()> {
         let file = tempfile::NamedTempFile::new().context("create a file for the download's data")?;
         std::fs::write(&file, &self.0).context("save the download's data")?;
         let sent = image::run(Command::new("sha256sum").arg(file.path()))?;

@@ -33,7 +33,7 @@ fn kill_and_start_scripts(system: System) -> (&'static str, &'static str) {
     }
 }
 
-pub async fn kill_hostd(
+pub(crate) async fn kill_hostd(
     stage: &Stage,
     system: System,
     web1: &NetworkGuest,
@@ -97,7 +97,7 @@ pub async fn kill_hostd(
     Ok(())
 }
 
-pub async fn block_overlay_port(stage: &Stage, host: HostId, table: &mut Table) -> Result<()> {
+pub(crate) async fn block_overlay_port(stage: &Stage, host: HostId, table: &mut Table) -> Result<()> {
     stage.log_step(&format!("a firewall on {host} drops UDP port {WIREGUARD_PORT}"));
     wait_until_healthy(stage).await?;
     let block = format!(
@@ -133,7 +133,7 @@ pub async fn block_overlay_port(stage: &Stage, host: HostId, table: &mut Table) 
     Ok(())
 }
 
-pub async fn wait_until_healthy(stage: &Stage) -> Result<()> {
+pub(crate) async fn wait_until_healthy(stage: &Stage) -> Result<()> {
     let is_healthy = async || {
         let problems = problems(stage).await?;
         if !problems.is_empty() {

@@ -11,7 +11,7 @@ use crate::state::{EL_HOSTS, HostId};
 /// On an emulated host the reload can outlast the 25 s timeout of D-Bus. The next call is served after its end.
 const RELOAD: &str = "firewall-cmd --reload 2>&1 | grep -E '^success|Did not receive a reply' && firewall-cmd --state";
 
-pub async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
+pub(crate) async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
     let web1 = start(stage, "web1", HostId(1), KERNEL, AGENT_INITRD).await?;
     let web2 = start(stage, "web2", HostId(2), KERNEL, AGENT_INITRD).await?;
     for is_reloaded in [false, true] {

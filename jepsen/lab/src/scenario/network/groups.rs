@@ -8,7 +8,7 @@ use crate::scenario::stage::Stage;
 use crate::scenario::table::Table;
 use crate::state::HostId;
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.enable_network().await?;
     stage.form_ready_cluster().await?;

@@ -20,7 +20,7 @@ const FLOATING_IP: &str = "10.77.0.100";
 /// Many full-size segments in each direction.
 const ECHO_BYTES: usize = 32 << 10;
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.enable_network().await?;
     stage.form_ready_cluster().await?;

@@ -16,7 +16,13 @@ const PING_INTERVAL_S: f64 = 0.05;
 /// The guest's side of the idle connection, which sends nothing until the lab writes to the FIFO.
 const IDLE_CLIENT: &str = r#"read -r line </run/wake; echo "$line"; read -r line; echo "got $line""#;
 
-pub async fn run(stage: &Stage, guest: &NetworkGuest, peer: &NetworkGuest, runs: u32, table: &mut Table) -> Result<()> {
+pub(crate) async fn run(
+    stage: &Stage,
+    guest: &NetworkGuest,
+    peer: &NetworkGuest,
+    runs: u32,
+    table: &mut Table,
+) -> Result<()> {
     stage.log_step(&format!("{} opens a download and an idle connection to the lab", guest.vm.name));
     let download_server = Server::listen(stage)?;
     let mut download = Download::start(download_server.connect_from(stage, guest, "sha256sum").await?)?;
@@ -72,7 +78,7 @@ async fn read_line(connection: &mut BufReader<TcpStream>) -> Result<String> {
 }
 
 /// The time from the pause until the source had sent the guest's state, from the source's log file or journal.
-pub async fn pause_s(stage: &Stage, source: HostId, migration: u64) -> Result<f64> {
+pub(crate) async fn pause_s(stage: &Stage, source: HostId, migration: u64) -> Result<f64> {
     let find = format!(
         "{{ cat /var/log/hostd.log 2>/dev/null || journalctl -o cat -u hostd; }} \
          | grep 'sent the whole guest state' | grep -w 'migration={migration}'"

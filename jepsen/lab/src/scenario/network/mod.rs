@@ -5,17 +5,17 @@
 //! [`server`] and [`capture`] observe from the lab's side.
 
 mod capture;
-pub mod cloud_image;
+pub(crate) mod cloud_image;
 mod download;
 mod faults;
-pub mod firewalld;
-pub mod groups;
-pub mod inbound;
+pub(crate) mod firewalld;
+pub(crate) mod groups;
+pub(crate) mod inbound;
 mod migration;
 mod server;
-pub mod throughput;
-pub mod topology;
-pub mod vlan;
+pub(crate) mod throughput;
+pub(crate) mod topology;
+pub(crate) mod vlan;
 
 use std::time::Duration;
 
@@ -86,7 +86,7 @@ impl NetworkGuest {
     }
 }
 
-pub async fn run(stage: &mut Stage, system: System, runs: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, system: System, runs: u32) -> Result<()> {
     let mut table = Table::default();
     let (kernel, initrd) = if system.is_debian() {
         prepare_debian(stage, &mut table).await?;

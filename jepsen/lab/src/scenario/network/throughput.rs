@@ -27,7 +27,7 @@ struct Variant {
     server_ip: String,
 }
 
-pub async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
     stage.enable_network().await?;
     stage.form_ready_cluster().await?;
     install_tools(stage).await?;

@@ -12,12 +12,12 @@ use crate::scenario::stage::Stage;
 use crate::scenario::table::Table;
 use crate::state::HostId;
 
-pub const IP: &str = "/usr/lib/iproute2/ip";
+pub(crate) const IP: &str = "/usr/lib/iproute2/ip";
 const BRIDGE: &str = "/usr/lib/iproute2/bridge";
 const BARE: HostId = HostId(1);
 const VLAN_AWARE: HostId = HostId(2);
 
-pub async fn run(stage: &mut Stage) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.log_step("put host1 behind a switch, and make the bridge of host2 VLAN-aware");
     try_join_all(stage.hosts().map(|host| stage.sh(host, "/sbin/load-network-modules"))).await?;
@@ -159,7 +159,7 @@ async fn start(stage: &Stage, name: &str, host: HostId) -> Result<NetworkGuest> 
 }
 
 /// Runs nft on the lab's side of the cables.
-pub fn nft(stage: &Stage, commands: &str) -> Result<String> {
+pub(crate) fn nft(stage: &Stage, commands: &str) -> Result<String> {
     let output = net::inside(&lab_netns(stage), "nft").arg(commands).output().context("run nft")?;
     ensure!(output.status.success(), "nft failed: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

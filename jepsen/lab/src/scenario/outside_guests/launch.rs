@@ -17,7 +17,7 @@ use crate::scenario::benchmark::peer::{self, EPOCHS, Peer};
 use crate::scenario::q35;
 
 /// On the host's disk, because tmpfs does not support O_DIRECT.
-pub const IMAGES: &str = "/var/lib/quorate/outside-guests";
+pub(crate) const IMAGES: &str = "/var/lib/quorate/outside-guests";
 /// A copy of the guest's disk, so that both programs start with the same content.
 const DISK: &str = "/var/lib/quorate/outside-guest.disk";
 const UUID: &str = "0c1f6a52-7d0e-4b7b-8a55-3f2b9e6d41c7";
@@ -28,7 +28,7 @@ const ENLIGHTENMENTS: &str = ",hv-runtime,hv-time,hv-synic,hv-stimer,hv-vapic,hv
                               hv-tlbflush,hv-relaxed,hv-ipi,hv-spinlocks=0xfff";
 
 /// Returns the [`Transcripts`] as JSON.
-pub fn run(name: &str) -> Result<String> {
+pub(crate) fn run(name: &str) -> Result<String> {
     let manifest = Manifest::load(Path::new(IMAGES), name)?;
     let (vmm, qemu) = (record(Peer::Vmm, &manifest)?, record(Peer::Q35, &manifest)?);
     Ok(serde_json::to_string(&Transcripts { vmm, qemu })?)

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Manifest {
+pub(crate) struct Manifest {
     pub cdrom: Option<String>,
     pub sata_disk: Option<String>,
     pub nic: Option<NicModel>,
@@ -44,14 +44,14 @@ impl Default for Manifest {
 
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum NicModel {
+pub(crate) enum NicModel {
     Virtio,
     E1000e,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Step {
+pub(crate) enum Step {
     /// Waits for this text on the serial console, after the previous match and the last migration.
     Expect(String),
     Send(String),
@@ -70,17 +70,17 @@ impl Manifest {
         Ok(manifest)
     }
 
-    pub fn migrations(&self) -> usize {
+    pub(crate) fn migrations(&self) -> usize {
         self.steps.iter().filter(|step| matches!(step, Step::Migrate)).count()
     }
 
-    pub fn load(directory: &Path, name: &str) -> Result<Self> {
+    pub(crate) fn load(directory: &Path, name: &str) -> Result<Self> {
         let path = directory.join(format!("{name}.json"));
         let text = std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
         Self::parse(&text).with_context(|| format!("parse {}", path.display()))
     }
 
-    pub fn load_all(directory: &Path) -> Result<BTreeMap<String, Self>> {
+    pub(crate) fn load_all(directory: &Path) -> Result<BTreeMap<String, Self>> {
         let mut guests = BTreeMap::new();
         for entry in std::fs::read_dir(directory).with_context(|| format!("list {}", directory.display()))? {
             let file = entry?.file_name().to_string_lossy().into_owned();

@@ -1,7 +1,7 @@
 //! `lab show outside-guests`: runs test suites and operating systems that others wrote under the VMM and under QEMU on
 //! one host, and fails on a difference that has no reason in `jepsen/lab/outside-guests/reasons`.
 
-pub mod launch;
+pub(crate) mod launch;
 mod manifest;
 mod report;
 
@@ -17,7 +17,7 @@ use super::stage::Stage;
 use crate::image;
 use crate::paths::LabDir;
 
-pub const SKIP_REASON: &str = "no guest images: pass --guests DIR or set QUORATE_OUTSIDE_GUESTS";
+pub(crate) const SKIP_REASON: &str = "no guest images: pass --guests DIR or set QUORATE_OUTSIDE_GUESTS";
 const REASONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/outside-guests/reasons");
 /// The shared disk that carries the images into the host.
 const ARCHIVE_DISK: &str = "shared";
@@ -25,7 +25,7 @@ const ARCHIVE_DISK: &str = "shared";
 const MIN_TIMER_PERIOD_US: u32 = 5_000;
 
 #[derive(Debug, clap::Args)]
-pub struct CompareOptions {
+pub(crate) struct CompareOptions {
     /// The directory of guest images.
     #[arg(long, env = "QUORATE_OUTSIDE_GUESTS", value_name = "DIR")]
     guests: PathBuf,
@@ -38,7 +38,7 @@ fn results_directory(dir: &LabDir) -> PathBuf {
     dir.root().join("outside-guests")
 }
 
-pub async fn run(stage: &Stage, guests: Option<&Path>) -> Result<()> {
+pub(crate) async fn run(stage: &Stage, guests: Option<&Path>) -> Result<()> {
     let guests = guests.context(SKIP_REASON)?;
     let (manifests, results) = (Manifest::load_all(guests)?, results_directory(&stage.dir));
     q35::dump::recreate_directory(&results)?;
@@ -71,7 +71,7 @@ async fn install_images(stage: &Stage, guests: &Path) -> Result<()> {
 }
 
 /// `lab compare-outside-guests`.
-pub fn compare_saved(dir: &LabDir, options: &CompareOptions) -> Result<()> {
+pub(crate) fn compare_saved(dir: &LabDir, options: &CompareOptions) -> Result<()> {
     let (rules, results) = (q35::compare::load_rules(&options.reasons)?, results_directory(dir));
     let mut report = Report::default();
     for (name, manifest) in Manifest::load_all(&options.guests)? {

@@ -11,7 +11,7 @@ const AREA: &str = "guest";
 
 /// One guest's run under one program.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Transcript {
+pub(crate) struct Transcript {
     pub completed_steps: usize,
     /// Why the next step failed.
     pub error: Option<String>,
@@ -21,7 +21,7 @@ pub struct Transcript {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Transcripts {
+pub(crate) struct Transcripts {
     pub vmm: Transcript,
     pub qemu: Transcript,
 }
@@ -59,13 +59,19 @@ impl Transcript {
 }
 
 #[derive(Default)]
-pub struct Report {
+pub(crate) struct Report {
     rows: Vec<String>,
     pub failures: Vec<String>,
 }
 
 impl Report {
-    pub fn add(&mut self, name: &str, manifest: &Manifest, Transcripts { vmm, qemu }: &Transcripts, rules: &[Rule]) {
+    pub(crate) fn add(
+        &mut self,
+        name: &str,
+        manifest: &Manifest,
+        Transcripts { vmm, qemu }: &Transcripts,
+        rules: &[Rule],
+    ) {
         // Two equal failures are no evidence, so a broken image must not pass.
         if let (Some(error), Some(_)) = (&vmm.error, &qemu.error) {
             self.failures.push(format!("{name} finished under neither program: {error}"));
@@ -85,7 +91,7 @@ impl Report {
         self.rows.push(format!("| {name} | {migrations} | {vmm} | {qemu} | {reasons} |\n"));
     }
 
-    pub fn markdown(&self) -> String {
+    pub(crate) fn markdown(&self) -> String {
         format!("| guest | migrations | Quorate | QEMU | differences |\n|---|---|---|---|---|\n{}", self.rows.concat())
     }
 }

@@ -8,13 +8,13 @@ use super::facts::{Facts, attribute, attributes, number};
 const CREATOR_FIELDS: [&str; 5] =
     ["Oem ID", "Oem Table ID", "Oem Revision", "Asl Compiler ID", "Asl Compiler Revision"];
 
-pub fn is_aml(table: &str) -> bool {
+pub(crate) fn is_aml(table: &str) -> bool {
     table.starts_with("DSDT") || table.starts_with("SSDT")
 }
 
 /// Whether a line of acpiexec's output reports a problem. An overflow of the debugger's 16 KiB result buffer is none: it
 /// follows the successful evaluation of a `_PRT` with 128 entries.
-pub fn is_error(line: &str) -> bool {
+pub(crate) fn is_error(line: &str) -> bool {
     if line.contains("AE_BUFFER_OVERFLOW") || line.contains("within AML Debugger buffer") {
         return false;
     }
@@ -22,7 +22,7 @@ pub fn is_error(line: &str) -> bool {
 }
 
 /// Adds a disassembled table. A subtable or a register address becomes one value that lists its fields in order.
-pub fn table(facts: &mut Facts, name: &str, source: &str) {
+pub(crate) fn table(facts: &mut Facts, name: &str, source: &str) {
     facts.item("acpi", name);
     if is_aml(name) {
         return;
@@ -53,7 +53,7 @@ pub fn table(facts: &mut Facts, name: &str, source: &str) {
 }
 
 /// Parses the lines of acpiexec's `paths` command: depth, type and path.
-pub fn paths(output: &str) -> Vec<String> {
+pub(crate) fn paths(output: &str) -> Vec<String> {
     let parse = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [depth, _, path] if depth.parse::<u8>().is_ok() => Some(path.to_owned()),
         _ => None,
@@ -74,7 +74,7 @@ fn buffers(output: &str) -> BTreeMap<&str, Vec<u8>> {
 }
 
 /// Adds the devices that Linux found, by hardware ID, with their predefined objects and current resources.
-pub fn devices(facts: &mut Facts, sysfs: &str, objects: &[String], evaluated: &str) {
+pub(crate) fn devices(facts: &mut Facts, sysfs: &str, objects: &[String], evaluated: &str) {
     let buffers = buffers(evaluated);
     for (device, path) in attributes(sysfs, "acpi", "path") {
         // Linux pads names with underscores, and acpiexec does not.

@@ -27,7 +27,7 @@ fn sources(tables: &Path) -> PathBuf {
 }
 
 /// Returns the name and source of each table.
-pub fn disassemble(tables: &Path) -> Result<Vec<(String, String)>> {
+pub(crate) fn disassemble(tables: &Path) -> Result<Vec<(String, String)>> {
     dump::recreate_directory(&sources(tables))?;
     let one = |name: String| {
         let prefix = sources(tables).join(&name);
@@ -47,18 +47,18 @@ fn execute(tables: &Path, commands: &[String]) -> Result<String> {
 }
 
 /// The path of each object, such as `_SB.PCI0._CRS`.
-pub fn namespace(tables: &Path) -> Result<Vec<String>> {
+pub(crate) fn namespace(tables: &Path) -> Result<Vec<String>> {
     Ok(acpi::paths(&execute(tables, &["paths".to_owned()])?))
 }
 
 /// Evaluates every object called `name` and returns acpiexec's output.
-pub fn evaluate(tables: &Path, objects: &[String], name: &str, arguments: &str) -> Result<String> {
+pub(crate) fn evaluate(tables: &Path, objects: &[String], name: &str, arguments: &str) -> Result<String> {
     let paths = objects.iter().filter(|path| path.ends_with(name));
     execute(tables, &paths.map(|path| format!("evaluate \\{path} {arguments}")).collect::<Vec<_>>())
 }
 
 /// Checks that all tables recompile, and that every `_CRS`, `_PRT` and `_OSC` evaluates without an error.
-pub fn check(tables: &Path) -> Result<()> {
+pub(crate) fn check(tables: &Path) -> Result<()> {
     for (name, source) in disassemble(tables)? {
         // In AML, asterisks also mark harmless remarks.
         let is_invalid = source.contains("Incorrect checksum") || (!acpi::is_aml(&name) && source.contains("**** "));

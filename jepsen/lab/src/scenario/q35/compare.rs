@@ -12,7 +12,7 @@ use super::facts::{Facts, list};
 const PRESENT: &str = "present";
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Difference {
+pub(crate) struct Difference {
     area: &'static str,
     item: String,
     field: String,
@@ -21,7 +21,7 @@ pub struct Difference {
     vmm: String,
 }
 
-pub struct Rule {
+pub(crate) struct Rule {
     pattern: String,
     reason: String,
 }
@@ -42,25 +42,25 @@ impl Difference {
     }
 
     /// The reason of the first matching rule.
-    pub fn reason<'a>(&self, rules: &'a [Rule]) -> Option<&'a str> {
+    pub(crate) fn reason<'a>(&self, rules: &'a [Rule]) -> Option<&'a str> {
         rules.iter().find(|rule| self.matches(rule)).map(|rule| rule.reason.as_str())
     }
 }
 
 /// Whether `text` matches `pattern`, in which `*` stands for any text.
-pub fn glob(pattern: &str, text: &str) -> bool {
+pub(crate) fn glob(pattern: &str, text: &str) -> bool {
     let Some((literal, pattern)) = pattern.split_once('*') else { return pattern == text };
     let Some(text) = text.strip_prefix(literal) else { return false };
     (0..=text.len()).filter_map(|start| text.get(start..)).any(|rest| glob(pattern, rest))
 }
 
-pub fn load_rules(path: &Path) -> Result<Vec<Rule>> {
+pub(crate) fn load_rules(path: &Path) -> Result<Vec<Rule>> {
     let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
     parse_rules(&text).with_context(|| format!("parse {}", path.display()))
 }
 
 /// Parses reasons, each followed by its indented patterns.
-pub fn parse_rules(text: &str) -> Result<Vec<Rule>> {
+pub(crate) fn parse_rules(text: &str) -> Result<Vec<Rule>> {
     let (mut rules, mut reason) = (Vec::new(), None);
     for (index, line) in text.lines().enumerate() {
         if line.trim().is_empty() {
@@ -78,7 +78,7 @@ pub fn parse_rules(text: &str) -> Result<Vec<Rule>> {
     Ok(rules)
 }
 
-pub fn differences(qemu: &Facts, vmm: &Facts) -> Vec<Difference> {
+pub(crate) fn differences(qemu: &Facts, vmm: &Facts) -> Vec<Difference> {
     let (mut differences, none) = (Vec::new(), BTreeSet::new());
     for key in qemu.0.keys().chain(vmm.0.keys()).collect::<BTreeSet<_>>() {
         let mut add = |field: &str, qemu: String, vmm: String| {
@@ -100,13 +100,13 @@ pub fn differences(qemu: &Facts, vmm: &Facts) -> Vec<Difference> {
     differences
 }
 
-pub fn unused_patterns<'a>(differences: &[Difference], rules: &'a [Rule]) -> Vec<&'a str> {
+pub(crate) fn unused_patterns<'a>(differences: &[Difference], rules: &'a [Rule]) -> Vec<&'a str> {
     let is_unused = |rule: &&Rule| !differences.iter().any(|difference| difference.matches(rule));
     rules.iter().filter(is_unused).map(|rule| rule.pattern.as_str()).collect()
 }
 
 /// A table with one row per item and reason. Items of an area with identical rows share one.
-pub fn markdown(differences: &[Difference], rules: &[Rule]) -> String {
+pub(crate) fn markdown(differences: &[Difference], rules: &[Rule]) -> String {
     let mut by_item: BTreeMap<_, Vec<&Difference>> = BTreeMap::new();
     for difference in differences {
         let reason = difference.reason(rules).unwrap_or("**no reason**");

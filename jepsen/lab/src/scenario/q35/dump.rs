@@ -9,7 +9,7 @@ use super::facts::Facts;
 use super::{acpi, acpica, hardware};
 use crate::image;
 
-pub fn recreate_directory(directory: &Path) -> Result<()> {
+pub(crate) fn recreate_directory(directory: &Path) -> Result<()> {
     if directory.exists() {
         std::fs::remove_dir_all(directory).with_context(|| format!("remove {}", directory.display()))?;
     }
@@ -17,19 +17,19 @@ pub fn recreate_directory(directory: &Path) -> Result<()> {
 }
 
 /// Unpacks the archive on a scratch disk, and erases its header so that the next guest's dump cannot be a stale one.
-pub fn extract(disk: &Path, directory: &Path) -> Result<()> {
+pub(crate) fn extract(disk: &Path, directory: &Path) -> Result<()> {
     recreate_directory(directory)?;
     image::run(Command::new("tar").arg("-xmf").arg(disk).arg("-C").arg(directory))?;
     let output = format!("of={}", disk.display());
     image::run(Command::new("dd").args(["if=/dev/zero", "count=2", "conv=notrunc", &output])).map(drop)
 }
 
-pub fn read(path: &Path) -> Result<Vec<u8>> {
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).with_context(|| format!("read {}: run `lab show q35` to create the dump", path.display()))
 }
 
 /// The sorted names in a directory.
-pub fn names(directory: &Path) -> Result<Vec<String>> {
+pub(crate) fn names(directory: &Path) -> Result<Vec<String>> {
     let entries = std::fs::read_dir(directory);
     let entries =
         entries.with_context(|| format!("list {}: run `lab show q35` to create the dump", directory.display()))?;
@@ -39,7 +39,7 @@ pub fn names(directory: &Path) -> Result<Vec<String>> {
 }
 
 /// Parses a dump, and saves all its facts next to it for reference.
-pub fn facts(dump: &Path) -> Result<Facts> {
+pub(crate) fn facts(dump: &Path) -> Result<Facts> {
     let text = |name: &str| read(&dump.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let (mut facts, sysfs) = (Facts::default(), text("sysfs")?);
     hardware::cpu(&mut facts, &text("cpuinfo")?, &sysfs);

@@ -3,24 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A field has several values if it is a list, or if several devices of one kind differ in it.
-pub type Fields = BTreeMap<String, BTreeSet<String>>;
+pub(crate) type Fields = BTreeMap<String, BTreeSet<String>>;
 
 /// The fields of each area and item, such as `("pci", "e1000e")`.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Facts(pub BTreeMap<(&'static str, String), Fields>);
+pub(crate) struct Facts(pub BTreeMap<(&'static str, String), Fields>);
 
 impl Facts {
-    pub fn add(&mut self, area: &'static str, item: &str, field: &str, value: impl Into<String>) {
+    pub(crate) fn add(&mut self, area: &'static str, item: &str, field: &str, value: impl Into<String>) {
         self.item(area, item).entry(field.to_owned()).or_default().insert(value.into());
     }
 
     /// Creates the item if necessary.
-    pub fn item(&mut self, area: &'static str, item: &str) -> &mut Fields {
+    pub(crate) fn item(&mut self, area: &'static str, item: &str) -> &mut Fields {
         self.0.entry((area, item.to_owned())).or_default()
     }
 
     /// One `area/item/field: values` line per field.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for ((area, item), fields) in &self.0 {
             lines.extend(fields.iter().map(|(field, values)| format!("{area}/{item}/{field}: {}", list(values))));
@@ -29,19 +29,19 @@ impl Facts {
     }
 }
 
-pub fn list<'a>(values: impl IntoIterator<Item = &'a String>) -> String {
+pub(crate) fn list<'a>(values: impl IntoIterator<Item = &'a String>) -> String {
     let values: Vec<&str> = values.into_iter().map(String::as_str).collect();
     if values.is_empty() { "-".to_owned() } else { values.join(", ") }
 }
 
 /// A little-endian number. Bytes beyond the end of the data count as zero.
-pub fn number(bytes: &[u8], offset: usize, length: usize) -> u64 {
+pub(crate) fn number(bytes: &[u8], offset: usize, length: usize) -> u64 {
     bytes.iter().skip(offset).take(length).rev().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
 /// The lines of the dump's `sysfs` file, which has the format of `grep`, whose path is `BUS/devices/DEVICE/.../name`.
 /// Returns the device and the line.
-pub fn attributes<'a>(sysfs: &'a str, bus: &str, name: &str) -> Vec<(&'a str, &'a str)> {
+pub(crate) fn attributes<'a>(sysfs: &'a str, bus: &str, name: &str) -> Vec<(&'a str, &'a str)> {
     let (prefix, suffix) = (format!("{bus}/devices/"), format!("/{name}:"));
     let parse = |line: &'a str| {
         let (path, value) = line.strip_prefix(&prefix)?.split_once(&suffix)?;
@@ -50,6 +50,6 @@ pub fn attributes<'a>(sysfs: &'a str, bus: &str, name: &str) -> Vec<(&'a str, &'
     sysfs.lines().filter_map(parse).collect()
 }
 
-pub fn attribute<'a>(sysfs: &'a str, bus: &str, device: &str, name: &str) -> Vec<&'a str> {
+pub(crate) fn attribute<'a>(sysfs: &'a str, bus: &str, device: &str, name: &str) -> Vec<&'a str> {
     attributes(sysfs, bus, name).into_iter().filter(|(owner, _)| *owner == device).map(|(_, value)| value).collect()
 }

@@ -5,7 +5,7 @@ use data_encoding::HEXLOWER;
 use super::facts::{Facts, attribute, attributes, number};
 
 /// Adds the features by the names that Linux gives them, which explain the bits that differ in [`cpuid`].
-pub fn cpu(facts: &mut Facts, cpuinfo: &str, sysfs: &str) {
+pub(crate) fn cpu(facts: &mut Facts, cpuinfo: &str, sysfs: &str) {
     for (name, words) in cpuinfo.lines().filter_map(|line| line.split_once(':')) {
         if let field @ ("flags" | "bugs") = name.trim() {
             words.split_whitespace().for_each(|word| facts.add("cpu", "flags", field, word));
@@ -17,7 +17,7 @@ pub fn cpu(facts: &mut Facts, cpuinfo: &str, sysfs: &str) {
 }
 
 /// Parses `cpuid -r`. Registers that are zero are omitted, and a second vCPU adds the values in which it differs.
-pub fn cpuid(facts: &mut Facts, raw: &str) {
+pub(crate) fn cpuid(facts: &mut Facts, raw: &str) {
     let short = |text: &str| format!("{:0>1}", text.trim_start_matches("0x").trim_start_matches('0'));
     for (position, registers) in raw.lines().filter_map(|line| line.trim().split_once(": ")) {
         let Some((leaf, subleaf)) = position.split_once(' ') else { continue };
@@ -31,13 +31,13 @@ pub fn cpuid(facts: &mut Facts, raw: &str) {
     }
 }
 
-pub fn msr(facts: &mut Facts, name: &str, bytes: &[u8]) {
+pub(crate) fn msr(facts: &mut Facts, name: &str, bytes: &[u8]) {
     let value = if bytes.is_empty() { "faults".to_owned() } else { format!("{:#x}", number(bytes, 0, 8)) };
     facts.add("msr", "registers", name, value);
 }
 
 /// Parses the output of `dmidecode`.
-pub fn smbios(facts: &mut Facts, decoded: &str) {
+pub(crate) fn smbios(facts: &mut Facts, decoded: &str) {
     let (mut item, mut list) = (String::new(), "");
     for line in decoded.lines() {
         if let Some(version) = line.strip_prefix("SMBIOS ").and_then(|rest| rest.strip_suffix(" present.")) {
@@ -82,7 +82,7 @@ fn virtio_kind(id: u64) -> String {
 }
 
 /// Adds a PCI function under its kind, so that its address does not matter.
-pub fn pci(facts: &mut Facts, address: &str, config: &[u8], sysfs: &str) {
+pub(crate) fn pci(facts: &mut Facts, address: &str, config: &[u8], sysfs: &str) {
     let kind = function_kind(config);
     let mut add = |field: &str, value: String| facts.add("pci", &kind, field, value);
     add("revision", number(config, 8, 1).to_string());
@@ -169,7 +169,7 @@ fn feature_name(kind: &str, bit: usize) -> String {
 }
 
 /// Adds the negotiated features of each device, and its queues by the names of their interrupts.
-pub fn virtio(facts: &mut Facts, sysfs: &str, interrupts: &str) {
+pub(crate) fn virtio(facts: &mut Facts, sysfs: &str, interrupts: &str) {
     for (device, id) in attributes(sysfs, "virtio", "device") {
         let kind = virtio_kind(u64::from_str_radix(id.trim_start_matches("0x"), 16).unwrap_or_default());
         for (bit, _) in attribute(sysfs, "virtio", device, "features").concat().match_indices('1') {
@@ -184,14 +184,14 @@ pub fn virtio(facts: &mut Facts, sysfs: &str, interrupts: &str) {
     }
 }
 
-pub fn input_devices(facts: &mut Facts, sysfs: &str) {
+pub(crate) fn input_devices(facts: &mut Facts, sysfs: &str) {
     for (_, alias) in attributes(sysfs, "hid", "modalias") {
         facts.add("usb", "tablet", "ID", alias);
     }
 }
 
 /// Adds the response in the file `name`: the standard INQUIRY data, a VPD page, or the mode pages.
-pub fn scsi(facts: &mut Facts, kind: &str, name: &str, bytes: &[u8]) {
+pub(crate) fn scsi(facts: &mut Facts, kind: &str, name: &str, bytes: &[u8]) {
     let range = |start: usize, end: usize| bytes.get(start..end.min(bytes.len())).unwrap_or_default();
     let text = |start, end| String::from_utf8_lossy(range(start, end)).trim_matches([' ', '\0']).to_owned();
     let trimmed =
@@ -231,7 +231,7 @@ pub fn scsi(facts: &mut Facts, kind: &str, name: &str, bytes: &[u8]) {
 }
 
 /// Adds the warnings and the firmware-related lines of `dmesg -r`, with numbers masked.
-pub fn kernel_log(facts: &mut Facts, log: &str) {
+pub(crate) fn kernel_log(facts: &mut Facts, log: &str) {
     const TOPICS: [&str; 7] =
         ["ACPI Error", "ACPI Warning", "ACPI BIOS", "[Firmware ", "_OSC", "no space for", "can't "];
     facts.item("kernel", "log");

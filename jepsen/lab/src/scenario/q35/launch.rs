@@ -13,11 +13,11 @@ use crate::machine::EMULATOR;
 use crate::scenario::benchmark::{devices::Tap, wire::Wire};
 
 /// The number of disks for [`Task::Disks`].
-pub const DISKS: u8 = 64;
+pub(crate) const DISKS: u8 = 64;
 /// The shared disk to which the guest writes its dump.
-pub const SCRATCH_DISK: &str = "shared1";
+pub(crate) const SCRATCH_DISK: &str = "shared1";
 /// Covers a boot from disk with many devices, and the task.
-pub const TIMEOUT: Duration = Duration::from_secs(900);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(900);
 const BALLOON_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// On the host's disk, because tmpfs does not support O_DIRECT.
@@ -32,14 +32,14 @@ const QEMU_DEVICES: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/q3
 
 /// A task of `jepsen/lab/guest-disk/probe`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Task {
+pub(crate) enum Task {
     Dump,
     NoMsi,
     Disks,
 }
 
 impl Task {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Task::Dump => "dump",
             Task::NoMsi => "no-msi",
@@ -49,7 +49,7 @@ impl Task {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct LaunchOptions {
+pub(crate) struct LaunchOptions {
     #[arg(long, value_enum)]
     task: Task,
     /// The name of the shared disk to boot from.
@@ -62,11 +62,11 @@ pub struct LaunchOptions {
     uefi: bool,
 }
 
-pub fn disk_id(slot: u8) -> String {
+pub(crate) fn disk_id(slot: u8) -> String {
     format!("disk{slot:02}")
 }
 
-pub fn disk_content(slot: u8) -> String {
+pub(crate) fn disk_content(slot: u8) -> String {
     format!("content-of-slot-{slot}")
 }
 
@@ -74,7 +74,7 @@ fn shared_disk(export: &str) -> PathBuf {
     format!("/dev/disk/by-id/virtio-{export}").into()
 }
 
-pub fn run(options: &LaunchOptions) -> Result<()> {
+pub(crate) fn run(options: &LaunchOptions) -> Result<()> {
     let directory = Path::new(DIRECTORY);
     super::dump::recreate_directory(directory)?;
     let (root, mut taps) = (shared_disk(&options.boot_disk), Vec::new());
@@ -159,7 +159,7 @@ fn vmm_config(directory: &Path, root: &Path, options: &LaunchOptions) -> Result<
 }
 
 /// Adds a tap for each NIC to `taps`, which must stay open until the command has started.
-pub fn vmm(directory: &Path, config: &Value, taps: &mut Vec<Tap>) -> Result<Command> {
+pub(crate) fn vmm(directory: &Path, config: &Value, taps: &mut Vec<Tap>) -> Result<Command> {
     let path = directory.join("config.json");
     std::fs::write(&path, config.to_string()).with_context(|| format!("write {}", path.display()))?;
     let mut command = Command::new("/usr/bin/vmm");

@@ -11,7 +11,7 @@ pub(super) mod compare;
 pub(super) mod dump;
 pub(super) mod facts;
 mod hardware;
-pub mod launch;
+pub(crate) mod launch;
 mod queues;
 
 use std::path::{Path, PathBuf};
@@ -44,7 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const POLL_TIMEOUT_S: u64 = 45;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Part {
+pub(crate) enum Part {
     /// Compare `q-bios-2` with QEMU's `q35`, and check its ACPI tables.
     Bios,
     /// A guest with `pci=nomsi` boots, pings, and inflates its balloon.
@@ -59,13 +59,13 @@ pub enum Part {
 
 impl Part {
     /// An empty selection means all parts.
-    pub fn is_in(self, selected: &[Part]) -> bool {
+    pub(crate) fn is_in(self, selected: &[Part]) -> bool {
         selected.is_empty() || selected.contains(&self)
     }
 }
 
 #[derive(Debug, clap::Args)]
-pub struct CompareOptions {
+pub(crate) struct CompareOptions {
     /// Compare the dumps of the part `uefi` instead of `bios`.
     #[arg(long)]
     uefi: bool,
@@ -75,7 +75,7 @@ pub struct CompareOptions {
 }
 
 /// Runs the remaining parts after a failure too, because they are independent and a lab is slow to start.
-pub async fn run(stage: &mut Stage, parts: &[Part]) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, parts: &[Part]) -> Result<()> {
     install_disk(stage, BOOT_DISK, true)?;
     if Part::NoMsi.is_in(parts) || Part::Disks.is_in(parts) {
         install_disk(stage, NO_MSI_BOOT_DISK, false)?;
@@ -124,7 +124,7 @@ async fn dump_and_compare(stage: &Stage, uefi: bool, table: &mut Table) -> Resul
 }
 
 /// `lab compare-q35`.
-pub fn compare_saved(dir: &LabDir, options: &CompareOptions) -> Result<()> {
+pub(crate) fn compare_saved(dir: &LabDir, options: &CompareOptions) -> Result<()> {
     compare_dumps(&results_directory(dir, options.uefi), &options.reasons)
 }
 

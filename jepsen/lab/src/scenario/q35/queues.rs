@@ -24,7 +24,7 @@ const VLAN_MAC: [u8; 6] = [0x52, 0x54, 0, 0x78, 0, 7];
 const VLAN_ADDRESS: [u8; 4] = [10, 78, 0, 107];
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
+pub(crate) async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.log_step("start a VM with two vCPUs in a cluster");
     // hostd counts the CPUs only when it starts.
     set_second_cpu(stage, true).await?;

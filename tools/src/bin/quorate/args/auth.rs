@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Args)]
-pub struct LoginArgs {
+pub(crate) struct LoginArgs {
     /// Name of the context
     #[arg(default_value = "default")]
     pub name: String,
@@ -17,7 +17,7 @@ pub struct LoginArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct CredentialArgs {
+pub(crate) struct CredentialArgs {
     /// Read the password from the first line of a file instead of prompting; - for standard input
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
@@ -27,7 +27,7 @@ pub struct CredentialArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum TotpCommand {
+pub(crate) enum TotpCommand {
     /// Show whether you have enabled two-factor authentication
     ///
     /// It also shows the number of unused recovery codes.
@@ -58,7 +58,7 @@ pub enum TotpCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum SiteCertificateCommand {
+pub(crate) enum SiteCertificateCommand {
     /// Show the DNS names, issuer and expiry of the site certificate
     ///
     /// It also shows the fingerprint, and in JSON output the chain.

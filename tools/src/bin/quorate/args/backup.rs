@@ -12,14 +12,14 @@ use statemachine::backup::{BackupRetention, BackupTiming};
 use super::{DrillArgs, DrillScheduleArgs, RepositoryCommand, parse_duration, parse_pair};
 
 #[derive(Debug, Args)]
-pub struct InRepository {
+pub(crate) struct InRepository {
     /// Repository to use; needed only if the site has several
     #[arg(long, value_name = "NAME")]
     pub repository: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum BackupCommand {
+pub(crate) enum BackupCommand {
     /// Show which VMs are protected by backups, and everything that is not
     #[command(after_help = "Example:\n  quorate backup status")]
     Status,
@@ -167,7 +167,7 @@ pub enum BackupCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct BackupRestoreArgs {
+pub(crate) struct BackupRestoreArgs {
     /// VM whose backup is restored; without --as or --overwrite, it is created again
     pub vm: String,
     /// What the name refers to: vm, template, or disk for an ISO image or an unattached or shareable disk
@@ -221,7 +221,7 @@ pub struct BackupRestoreArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum BackupScheduleCommand {
+pub(crate) enum BackupScheduleCommand {
     /// List the backup schedules
     #[command(after_help = "Example:\n  quorate backup schedule list")]
     List,
@@ -250,7 +250,7 @@ pub enum BackupScheduleCommand {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("selection").required(true).multiple(true).args(["all", "vm", "tag"])))]
 #[command(group(ArgGroup::new("timing").required(true).args(["daily", "interval"])))]
-pub struct BackupScheduleArgs {
+pub(crate) struct BackupScheduleArgs {
     pub name: String,
     #[command(flatten)]
     pub place: InRepository,

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use super::{InRepository, LocationArgs, parse_duration, parse_pair};
 
 #[derive(Debug, Args)]
-pub struct SiteRestoreArgs {
+pub(crate) struct SiteRestoreArgs {
     #[command(flatten)]
     pub location: LocationArgs,
     /// File with the recovery key or with the recovery sheet; `-` is standard input [default: prompt]
@@ -49,7 +49,7 @@ impl From<VmSelection> for StandbySelection {
 }
 
 #[derive(Debug, Args)]
-pub struct RestoreLostArgs {
+pub(crate) struct RestoreLostArgs {
     #[command(flatten)]
     pub selection: VmSelection,
     /// ID of the backup, for a single VM [default: the newest]
@@ -67,7 +67,7 @@ pub struct RestoreLostArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct BackupFileArgs {
+pub(crate) struct BackupFileArgs {
     /// ID of the backup, from `quorate backup list`
     pub backup: String,
     /// Absolute path in the guest
@@ -80,7 +80,7 @@ pub struct BackupFileArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum StandbyCommand {
+pub(crate) enum StandbyCommand {
     /// Show the replicated VMs, and how old the data of each standby is
     #[command(after_help = "Example:\n  quorate standby list")]
     List,
@@ -125,7 +125,7 @@ pub enum StandbyCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct StandbyAddArgs {
+pub(crate) struct StandbyAddArgs {
     #[command(flatten)]
     pub selection: VmSelection,
     #[command(flatten)]

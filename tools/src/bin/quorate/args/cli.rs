@@ -28,7 +28,7 @@ const GLOBAL_HEADING: &str = "Global options";
      quorate events --follow               # stream events\n\
      \nExit codes: 0 success, 1 rejected or failed, 2 usage error, 3 not found, 4 hostd unreachable,\n\
      5 timed out while waiting.")]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(flatten)]
     pub connection: Connection,
     /// Use this context of `quorate login` instead of the current one; `local` is this host's hostd
@@ -56,7 +56,7 @@ pub struct Cli {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Create a new site with this host as its first member
     ///
     /// Run it as root on a host that belongs to no site. It creates the CA, the log, the data center `Default` and the

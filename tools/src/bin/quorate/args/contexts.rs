@@ -3,7 +3,7 @@
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
-pub enum ContextCommand {
+pub(crate) enum ContextCommand {
     /// List the contexts that `quorate login` has saved
     #[command(after_help = "Example:\n  quorate context list")]
     List,

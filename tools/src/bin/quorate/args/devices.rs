@@ -4,7 +4,7 @@ use hostd_api::spec::DiskBody;
 use statemachine::state::{BackingImage, BlockSize, Discard, DiskBus, DiskFormat, Nic, NicModel, OnError, RateLimit};
 
 /// `id=root,path=/srv/vm/root.qcow2,format=qcow2,backing=/srv/base.raw:raw,on-error=enospc,iops=500,ro,shareable`.
-pub fn parse_disk(text: &str) -> Result<DiskBody, String> {
+pub(crate) fn parse_disk(text: &str) -> Result<DiskBody, String> {
     let invalid =
         |why: String| format!("{why}; expected id=NAME,path=PATH[,OPTION...], see `quorate vm create --help`");
     reject_duplicates(text, &["backing"]).map_err(invalid)?;
@@ -83,7 +83,7 @@ fn parse_block_size(text: &str) -> Result<BlockSize, String> {
     }
 }
 
-pub fn parse_bus(text: &str) -> Result<DiskBus, String> {
+pub(crate) fn parse_bus(text: &str) -> Result<DiskBus, String> {
     match text {
         "virtio" => Ok(DiskBus::Virtio),
         "scsi" => Ok(DiskBus::Scsi),
@@ -116,7 +116,7 @@ fn parse_number(text: &str) -> Result<u64, String> {
 }
 
 /// `id=lan,bridge=br0,mac=52:54:00:12:34:56` or `id=lan,network=default,ip=10.200.0.10`.
-pub fn parse_nic(text: &str) -> Result<Nic, String> {
+pub(crate) fn parse_nic(text: &str) -> Result<Nic, String> {
     let invalid = |why: String| {
         format!(
             "{why}; expected id=NAME,network=NETWORK[,ip=ADDRESS][,profile=NAME][,group=NAME...][,rate-in=RATE][,rate-out=RATE][,mirror=on] or id=NAME,bridge=BRIDGE, then [,link=down][,mac=ADDRESS][,model=MODEL][,slot=N]"

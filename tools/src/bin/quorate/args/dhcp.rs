@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
-pub enum DhcpCommand {
+pub(crate) enum DhcpCommand {
     /// Change DHCP options; guests receive them when they renew their lease
     ///
     /// Omitted options keep their values. A list replaces the former one, and `none` clears an option.
@@ -22,7 +22,7 @@ pub enum DhcpCommand {
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
-pub struct DhcpArgs {
+pub(crate) struct DhcpArgs {
     /// Up to 4 DNS servers, in place of the gateway
     #[arg(long, value_name = "ADDRESSES")]
     pub dns: Vec<String>,

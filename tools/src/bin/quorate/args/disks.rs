@@ -12,7 +12,7 @@ use super::{parse_bus, parse_size};
 
 /// An absolute or relative size, as in `qemu-img resize` and Proxmox VE.
 #[derive(Debug, Clone, Copy)]
-pub enum NewSize {
+pub(crate) enum NewSize {
     To(u64),
     By(u64),
 }
@@ -25,7 +25,7 @@ impl NewSize {
 
 /// The published checksum of an image.
 #[derive(Debug, Clone)]
-pub struct Checksum {
+pub(crate) struct Checksum {
     pub name: &'static str,
     pub algorithm: &'static digest::Algorithm,
     /// In lower case.
@@ -34,7 +34,7 @@ pub struct Checksum {
 
 impl Checksum {
     /// Without a prefix, the length determines the algorithm.
-    pub fn parse(text: &str) -> Result<Checksum, String> {
+    pub(crate) fn parse(text: &str) -> Result<Checksum, String> {
         let text = text.trim().to_ascii_lowercase();
         let (prefix, hex) = text.split_once(':').unwrap_or(("", &text));
         let (name, algorithm) = match (prefix, hex.trim().len()) {
@@ -49,7 +49,7 @@ impl Checksum {
 }
 
 #[derive(Debug, Clone, Default, Args)]
-pub struct NewDiskArgs {
+pub(crate) struct NewDiskArgs {
     /// Virtual size, such as 20GiB [default: the size of the source]
     #[arg(long, value_parser = parse_size)]
     pub size: Option<u64>,
@@ -71,7 +71,7 @@ pub struct NewDiskArgs {
 }
 
 impl NewDiskArgs {
-    pub fn named(self, name: String) -> DiskCreate {
+    pub(crate) fn named(self, name: String) -> DiskCreate {
         let NewDiskArgs { size: bytes, storage, preallocated, shareable, wipe, encrypted } = self;
         let allocation = preallocated.then_some(Allocation::Preallocated);
         DiskCreate { name, storage, bytes, allocation, shareable, wipe, encrypted, ..DiskCreate::default() }
@@ -102,7 +102,7 @@ impl From<FileFormat> for ImageFormat {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum DiskCommand {
+pub(crate) enum DiskCommand {
     /// List disks and ISO images
     #[command(after_help = "Example:\n  quorate disk list")]
     List,

@@ -11,7 +11,7 @@ use super::parse_duration;
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("existing").args(["last", "cancel", "dismiss"])
     .conflicts_with_all(["backup", "repository", "console_text", "boot_timeout", "no_wait"])))]
-pub struct DrillArgs {
+pub(crate) struct DrillArgs {
     pub vm: String,
     /// ID of the backup [default: the last one]
     #[arg(long, value_name = "ID")]
@@ -40,7 +40,7 @@ pub struct DrillArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct DrillScheduleArgs {
+pub(crate) struct DrillScheduleArgs {
     /// Time between the restore drills of each VM, at least 1h [default: no drills]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     drill: Option<Duration>,
@@ -56,12 +56,12 @@ fn seconds(duration: Duration) -> u32 {
     duration.as_secs().try_into().unwrap_or(u32::MAX)
 }
 
-pub fn drill_check(console_text: Option<String>, timeout: Option<Duration>) -> DrillCheck {
+pub(crate) fn drill_check(console_text: Option<String>, timeout: Option<Duration>) -> DrillCheck {
     DrillCheck { console_text, timeout_s: timeout.map_or(DrillCheck::default().timeout_s, seconds) }
 }
 
 impl DrillScheduleArgs {
-    pub fn into_schedule(self) -> Option<DrillSchedule> {
+    pub(crate) fn into_schedule(self) -> Option<DrillSchedule> {
         let check = drill_check(self.console_text, self.boot_timeout);
         Some(DrillSchedule { interval_minutes: seconds(self.drill?) / 60, check })
     }

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use super::StreamStart;
 
 #[derive(Debug, Subcommand)]
-pub enum EventsCommand {
+pub(crate) enum EventsCommand {
     /// Export the raw event log
     ///
     /// The file has all retained batches, in the form that hosts hash. An auditor can verify it without access to the
@@ -26,7 +26,7 @@ pub enum EventsCommand {
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub struct EventsArgs {
+pub(crate) struct EventsArgs {
     #[command(subcommand)]
     pub command: Option<EventsCommand>,
     /// Resume after this cursor

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::parse_pair;
 
 #[derive(Debug, Subcommand)]
-pub enum FencingCommand {
+pub(crate) enum FencingCommand {
     /// Enable automatic fencing and failover (the default)
     #[command(after_help = "Example:\n  quorate site fencing arm")]
     Arm,
@@ -20,7 +20,7 @@ pub enum FencingCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum FenceDeviceCommand {
+pub(crate) enum FenceDeviceCommand {
     /// List the fence devices of all hosts, or of one
     #[command(after_help = "Example:\n  quorate fence-device list")]
     List { host: Option<String> },
@@ -49,7 +49,7 @@ pub enum FenceDeviceCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct FenceDeviceArgs {
+pub(crate) struct FenceDeviceArgs {
     /// Host that the device controls
     pub host: String,
     /// Name of the device

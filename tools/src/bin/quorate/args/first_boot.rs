@@ -8,7 +8,7 @@ use statemachine::state::{FirstBoot, FirstUser, Interface};
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "Cloud-init")]
-pub struct FirstBootArgs {
+pub(crate) struct FirstBootArgs {
     /// Guest hostname [default: derived from the VM name, if possible]
     ///
     /// A hostname has the letters a to z, digits, `-` and periods. The default replaces `_` and `+` with `-`; the
@@ -46,18 +46,18 @@ pub struct FirstBootArgs {
 
 /// The contents of the files named in [`FirstBootArgs`].
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct FirstBootFiles {
+pub(crate) struct FirstBootFiles {
     pub ssh_keys: Vec<String>,
     pub user_data: Option<String>,
 }
 
 impl FirstBootArgs {
-    pub fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         *self != FirstBootArgs::default()
     }
 
     /// `vm` is the VM name, from which the default hostname is derived.
-    pub fn apply(self, vm: &str, files: FirstBootFiles, first_boot: &mut Option<FirstBoot>) {
+    pub(crate) fn apply(self, vm: &str, files: FirstBootFiles, first_boot: &mut Option<FirstBoot>) {
         if !self.is_given() {
             return;
         }

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use super::parse_duration;
 
 #[derive(Debug, Subcommand)]
-pub enum GuestCommand {
+pub(crate) enum GuestCommand {
     /// Show the guest agent's status and file system usage
     ///
     /// `vm show` has the hostname, operating system and IP addresses. Each change to those is recorded as a
@@ -79,7 +79,7 @@ pub enum GuestCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct SshKeysArgs {
+pub(crate) struct SshKeysArgs {
     pub vm: String,
     pub user: String,
     /// A public key, or a file with public keys from OpenSSH or PuTTY
@@ -88,7 +88,7 @@ pub struct SshKeysArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct ExecArgs {
+pub(crate) struct ExecArgs {
     pub vm: String,
     /// Standard input of the command: a file, or - to forward standard input
     #[arg(long, value_name = "FILE")]

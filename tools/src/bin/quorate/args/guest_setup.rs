@@ -7,7 +7,7 @@ use statemachine::state::Sysprep;
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "First boot")]
-pub struct GuestSetupArgs {
+pub(crate) struct GuestSetupArgs {
     /// Prompt for the guest's password, which is stored encrypted and never shown
     ///
     /// It is for --user, or else for the image's default user, and also allows SSH logins. On Windows, it is the

@@ -9,7 +9,7 @@ use statemachine::state::PowerAction;
 use super::{HostNetworkCommand, StoreCommand, parse_duration};
 
 #[derive(Debug, Subcommand)]
-pub enum HostCommand {
+pub(crate) enum HostCommand {
     /// List hosts
     ///
     /// The vCPUs and the memory in use are those allocated to VMs, including VMs that are starting.
@@ -209,7 +209,7 @@ impl From<Power> for PowerAction {
 }
 
 #[derive(Debug, Args)]
-pub struct HostAddArgs {
+pub(crate) struct HostAddArgs {
     /// SSH destination, as [USER@]HOST or ssh://[USER@]HOST:PORT
     #[arg(required = true, value_name = "DESTINATION")]
     pub destinations: Vec<String>,
@@ -225,7 +225,7 @@ pub struct HostAddArgs {
 
 // Not a doc comment, which clap would use as the help of the commands that include these options.
 #[derive(Debug, Clone, Default, Args, serde::Serialize, serde::Deserialize)]
-pub struct HostSettingsArgs {
+pub(crate) struct HostSettingsArgs {
     /// Name of the host in the site [default: from hostd.toml, or its hostname]
     #[arg(long, value_name = "NAME")]
     pub host_name: Option<String>,
@@ -235,13 +235,13 @@ pub struct HostSettingsArgs {
 }
 
 impl HostSettingsArgs {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.host_name.is_none() && self.address.is_none()
     }
 }
 
 #[derive(Debug, Args)]
-pub struct HostCheckArgs {
+pub(crate) struct HostCheckArgs {
     /// Storage directory to probe; repeatable [default: the first directory in allowed_paths of hostd.toml]
     #[arg(long, value_name = "DIR")]
     pub path: Vec<PathBuf>,

@@ -8,7 +8,7 @@ use statemachine::state::{DeviceSelector, HostDeviceRequest};
 use super::devices::{parse_slot, reject_duplicates};
 
 #[derive(Debug, Subcommand)]
-pub enum DeviceMappingCommand {
+pub(crate) enum DeviceMappingCommand {
     /// List device mappings
     #[command(after_help = "Example:\n  quorate device-mapping list")]
     List,
@@ -60,7 +60,7 @@ pub enum DeviceMappingCommand {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
-pub struct HostDeviceArgs {
+pub(crate) struct HostDeviceArgs {
     /// PCI device of the host: MAPPING[,id=NAME][,slot=N]; repeatable, replaces all. `none` clears them
     ///
     /// See `quorate device-mapping list`. The ID is the mapping's name by default. A VM has at most 16, and gets them
@@ -82,7 +82,7 @@ pub struct HostDeviceArgs {
 }
 
 impl HostDeviceArgs {
-    pub fn apply(self, spec: &mut VmSpecBody) {
+    pub(crate) fn apply(self, spec: &mut VmSpecBody) {
         if self.no_pci_devices || !self.pci_device.is_empty() {
             spec.pci_devices = Some(self.pci_device);
         }
@@ -115,7 +115,7 @@ fn parse_request(text: &str) -> Result<HostDeviceRequest, String> {
 }
 
 /// Adds the domain, which `lspci` omits.
-pub fn full_pci_address(text: &str) -> String {
+pub(crate) fn full_pci_address(text: &str) -> String {
     let domain = if text.matches(':').count() == 1 { "0000:" } else { "" };
     format!("{domain}{}", text.to_ascii_lowercase())
 }

@@ -15,14 +15,14 @@ use super::parse_duration;
 
 /// The value of `--interface`.
 #[derive(Debug, Clone)]
-pub struct InterfaceDefinition {
+pub(crate) struct InterfaceDefinition {
     pub name: String,
     pub interface: HostInterface,
     pub options: InterfaceOptions,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum HostNetworkCommand {
+pub(crate) enum HostNetworkCommand {
     /// Show a host's interfaces, their LLDP neighbors, the definitions that Quorate manages, and the last change
     #[command(after_help = "Example:\n  quorate host network show n2")]
     Show { host: String },
@@ -87,7 +87,7 @@ Examples:
 }
 
 #[derive(Debug, Args)]
-pub struct TrialArgs {
+pub(crate) struct TrialArgs {
     /// Roll back unless the change works within this time, from 10s to 10m
     #[arg(long, value_name = "DURATION", default_value = "90s", value_parser = parse_duration)]
     pub timeout: Duration,
@@ -100,7 +100,7 @@ pub struct TrialArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum NetworkRoleCommand {
+pub(crate) enum NetworkRoleCommand {
     /// Assign a role to a subnet; each host uses the address that it has there
     #[command(after_help = "Example:\n  quorate network role set migration 198.51.100.0/24")]
     Set {
@@ -219,7 +219,7 @@ fn parse_interface(text: &str) -> Result<InterfaceDefinition, String> {
 }
 
 /// The text that [`parse_interface`] reads.
-pub fn format_interface(name: &str, interface: &HostInterface, extras: &InterfaceOptions) -> String {
+pub(crate) fn format_interface(name: &str, interface: &HostInterface, extras: &InterfaceOptions) -> String {
     let HostInterface { kind, mtu, addresses, dhcp, autoconf, gateways, routes, dns } = interface;
     let mut options = vec![name.to_owned()];
     options.extend(match kind {

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use super::parse_duration;
 
 #[derive(Debug, Args)]
-pub struct ImageUrlArgs {
+pub(crate) struct ImageUrlArgs {
     /// http(s) URL of the image
     #[arg(long, value_name = "URL")]
     pub url: Option<String>,
@@ -24,7 +24,7 @@ pub struct ImageUrlArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum ImageSourceCommand {
+pub(crate) enum ImageSourceCommand {
     /// Download an image as the disk NAME, and keep it up to date
     #[command(
         after_help = "Example:\n  quorate image-source create debian --url https://images.example/debian-13.qcow2"

@@ -10,7 +10,7 @@ use super::values::parse_pair;
 
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, disable_help_subcommand = true)]
-pub struct ImportCommand {
+pub(crate) struct ImportCommand {
     #[command(subcommand)]
     pub site: Option<SiteImportCommand>,
     #[command(flatten)]
@@ -18,7 +18,7 @@ pub struct ImportCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// libvirt domain XML, Proxmox VE VMID.conf, .ovf, .ova, .vmx, or KubeVirt YAML
     pub file: PathBuf,
     /// Name of the new VM [default: the original name]

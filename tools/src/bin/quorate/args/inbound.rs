@@ -10,7 +10,7 @@ use statemachine::network::IpProtocol;
 use super::network::parse_subnet;
 
 #[derive(Debug, Subcommand)]
-pub enum ForwardCommand {
+pub(crate) enum ForwardCommand {
     /// Forward a port, or a range of ports, of every host to a guest on an overlay network
     #[command(after_help = "Examples:
   quorate network forward create 8080 web1:80
@@ -36,7 +36,7 @@ pub enum ForwardCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum FloatingCommand {
+pub(crate) enum FloatingCommand {
     /// Allocate a floating IP address, and attach it to a guest on an overlay network
     #[command(after_help = "Examples:
   quorate network floating create web1
@@ -74,7 +74,7 @@ pub enum FloatingCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum FloatingRangeCommand {
+pub(crate) enum FloatingRangeCommand {
     /// Set the range of a physical network; no other machine or DHCP server may use it
     #[command(after_help = "Example:
   quorate network floating range set lan 192.0.2.100-192.0.2.119 --subnet 192.0.2.0/24 --gateway 192.0.2.1")]
@@ -98,7 +98,7 @@ pub enum FloatingRangeCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum SiteAddressCommand {
+pub(crate) enum SiteAddressCommand {
     /// Set the address, and wait until a host serves it
     ///
     /// With --server, the command does not wait for a replaced address.
@@ -119,17 +119,17 @@ pub enum SiteAddressCommand {
 }
 
 #[derive(Debug, Clone)]
-pub struct NicName {
+pub(crate) struct NicName {
     pub vm: String,
     pub nic: Option<String>,
 }
 
 #[derive(Debug, Clone)]
-pub struct Gateway(pub Option<Ipv4Addr>);
+pub(crate) struct Gateway(pub Option<Ipv4Addr>);
 
 /// One port of the hosts, or a range.
 #[derive(Debug, Clone, Copy)]
-pub struct HostPorts {
+pub(crate) struct HostPorts {
     pub protocol: IpProtocol,
     pub first: u16,
     pub last: u16,
@@ -137,7 +137,7 @@ pub struct HostPorts {
 
 impl HostPorts {
     /// As many ports as these, from `first` on: `80` or `80-90`.
-    pub fn numbers_from(&self, first: u16) -> String {
+    pub(crate) fn numbers_from(&self, first: u16) -> String {
         match self.last.saturating_sub(self.first) {
             0 => first.to_string(),
             more => format!("{first}-{}", first.saturating_add(more)),
@@ -145,7 +145,7 @@ impl HostPorts {
     }
 
     /// Like [`HostPorts::numbers_from`], with the noun: `port 80` or `ports 80-90`.
-    pub fn describe_from(&self, first: u16) -> String {
+    pub(crate) fn describe_from(&self, first: u16) -> String {
         format!("{} {}", if self.first == self.last { "port" } else { "ports" }, self.numbers_from(first))
     }
 }

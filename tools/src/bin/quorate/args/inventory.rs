@@ -11,7 +11,7 @@ use super::{
 };
 
 #[derive(Debug, Subcommand)]
-pub enum DataCenterCommand {
+pub(crate) enum DataCenterCommand {
     /// List data centers with their clusters, storage domains and SPM
     #[command(after_help = "Example:\n  quorate data-center list")]
     List,
@@ -43,7 +43,7 @@ pub enum DataCenterCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum InstanceTypeCommand {
+pub(crate) enum InstanceTypeCommand {
     /// List the built-in instance types and the site's own
     #[command(after_help = "Example:\n  quorate instance-type list")]
     List,
@@ -64,7 +64,7 @@ pub enum InstanceTypeCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct InstanceTypeArgs {
+pub(crate) struct InstanceTypeArgs {
     pub name: String,
     /// Number of virtual CPUs
     #[arg(long, value_name = "N")]
@@ -78,7 +78,7 @@ pub struct InstanceTypeArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// List clusters
     ///
     /// `CPU` is the model that a guest gets with `--cpu cluster`. `MEMORY` is the overcommit ratio, followed by
@@ -136,7 +136,7 @@ pub enum ClusterCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct ClusterSettingsArgs {
+pub(crate) struct ClusterSettingsArgs {
     /// One line of text; '' clears it
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
@@ -153,7 +153,7 @@ pub struct ClusterSettingsArgs {
 }
 
 impl ClusterSettingsArgs {
-    pub fn into_body(self, name: Option<String>) -> ClusterBody {
+    pub(crate) fn into_body(self, name: Option<String>) -> ClusterBody {
         ClusterBody {
             name,
             description: self.description,
@@ -166,7 +166,7 @@ impl ClusterSettingsArgs {
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Memory")]
-pub struct MemoryPolicyArgs {
+pub(crate) struct MemoryPolicyArgs {
     /// Reclaim memory from guests, down to their guaranteed memory, while their host is low on it [default: false]
     #[arg(long)]
     ballooning: Option<bool>,
@@ -177,7 +177,7 @@ pub struct MemoryPolicyArgs {
 }
 
 impl MemoryPolicyArgs {
-    pub fn into_patch(self) -> Option<MemoryPolicyPatch> {
+    pub(crate) fn into_patch(self) -> Option<MemoryPolicyPatch> {
         let patch = MemoryPolicyPatch { ballooning: self.ballooning, ksm: self.ksm };
         (patch != MemoryPolicyPatch::default()).then_some(patch)
     }
@@ -185,7 +185,7 @@ impl MemoryPolicyArgs {
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Power saving")]
-pub struct PowerSavingArgs {
+pub(crate) struct PowerSavingArgs {
     /// Power idle hosts off through their fence devices, and on when they are needed; requires the policy
     /// `power-saving` [default: false]
     #[arg(long)]
@@ -196,7 +196,7 @@ pub struct PowerSavingArgs {
 }
 
 impl PowerSavingArgs {
-    pub fn into_patch(self) -> Option<PowerSavingPatch> {
+    pub(crate) fn into_patch(self) -> Option<PowerSavingPatch> {
         let PowerSavingArgs { power_off_idle_hosts, hosts_in_reserve } = self;
         let patch = PowerSavingPatch { power_off_idle_hosts, hosts_in_reserve };
         (patch != PowerSavingPatch::default()).then_some(patch)
@@ -208,7 +208,7 @@ fn parse_cluster_model(text: &str) -> Result<CpuModel, String> {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum QuotaCommand {
+pub(crate) enum QuotaCommand {
     /// Show the usage and the limits of each cluster
     #[command(after_help = "Example:\n  quorate quota list")]
     List,
@@ -246,7 +246,7 @@ pub(super) fn limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Resul
 /// The metadata options of a VM.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Metadata")]
-pub struct MetadataArgs {
+pub(crate) struct MetadataArgs {
     /// One line of text; '' clears it
     ///
     /// The maximum is 1024 bytes.
@@ -271,7 +271,7 @@ pub struct MetadataArgs {
 }
 
 impl MetadataArgs {
-    pub fn into_patch(self) -> VmMetadataPatch {
+    pub(crate) fn into_patch(self) -> VmMetadataPatch {
         VmMetadataPatch {
             description: self.description,
             comment: self.comment,

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use super::storage::parse_portal;
 
 #[derive(Debug, Args)]
-pub struct LunConnectionArgs {
+pub(crate) struct LunConnectionArgs {
     /// iSCSI portal that hosts log in to; repeatable
     #[arg(long, value_name = "ADDRESS", value_parser = parse_portal)]
     pub iscsi: Vec<SocketAddr>,
@@ -24,7 +24,7 @@ pub struct LunConnectionArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum LunCommand {
+pub(crate) enum LunCommand {
     /// Register a direct LUN, which VMs attach with the path lun:WWID
     #[command(after_help = "Example:\n  quorate lun create db-data --wwid 3600a098038303055")]
     Create {

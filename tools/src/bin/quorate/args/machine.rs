@@ -41,7 +41,7 @@ fn parse_machine_type(text: &str) -> Result<MachineType, String> {
 
 /// The virtual hardware of a VM. An omitted option keeps its current or default value.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
-pub struct MachineArgs {
+pub(crate) struct MachineArgs {
     /// Firmware; none for direct kernel boot [default: uefi without --kernel]
     #[arg(long, value_enum)]
     pub firmware: Option<Firmware>,
@@ -270,7 +270,7 @@ fn parse_count_or_auto(text: &str) -> Result<u32, String> {
 impl MachineArgs {
     /// Applies the given options to `spec` of the VM named `vm`. `files` has the contents of the cloud-init files.
     /// The caller sets the machine type for `--firmware`, because its version depends on the VM or the site.
-    pub fn apply(self, vm: &str, files: FirstBootFiles, spec: &mut VmSpecBody) {
+    pub(crate) fn apply(self, vm: &str, files: FirstBootFiles, spec: &mut VmSpecBody) {
         fn over<T>(field: &mut Option<T>, given: Option<T>) {
             if given.is_some() {
                 *field = given;

@@ -8,7 +8,7 @@ use ipnet::Ipv4Net;
 use statemachine::network::{AddressRange, MacRange, NicFilter, VlanRange};
 
 #[derive(Debug, Subcommand)]
-pub enum NetworkCommand {
+pub(crate) enum NetworkCommand {
     /// Create an overlay network with DHCP, DNS and NAT, or a physical network with --vlan or --uplink
     ///
     /// A new physical network is checked as by `network check`.
@@ -111,7 +111,7 @@ Example:
 }
 
 #[derive(Debug, Subcommand)]
-pub enum ProfileCommand {
+pub(crate) enum ProfileCommand {
     /// Create or change a profile; it applies to running guests immediately
     #[command(after_help = "`quorate network show` lists the profiles.
 
@@ -146,10 +146,10 @@ Examples:
 }
 
 #[derive(Debug, Clone)]
-pub struct Trunk(pub Vec<VlanRange>);
+pub(crate) struct Trunk(pub Vec<VlanRange>);
 
 #[derive(Debug, Subcommand)]
-pub enum MacPoolCommand {
+pub(crate) enum MacPoolCommand {
     /// Set the ranges from which new NICs get their MAC addresses; existing NICs keep theirs
     #[command(after_help = "Example:\n  quorate network mac-pool set 56:6f:00:00:00:00-56:6f:00:00:ff:ff")]
     Set {
@@ -175,7 +175,7 @@ pub enum MacPoolCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct NetworkArgs {
+pub(crate) struct NetworkArgs {
     /// IPv4 subnet, from /16 to /29; its first address is the gateway [default: a free private /20]
     #[arg(long, value_name = "CIDR", value_parser = parse_subnet)]
     pub subnet: Option<Ipv4Net>,
@@ -222,7 +222,7 @@ pub struct NetworkArgs {
 }
 
 #[derive(Debug, Clone)]
-pub struct OutboundAddresses(pub Option<AddressRange>);
+pub(crate) struct OutboundAddresses(pub Option<AddressRange>);
 
 fn parse_outbound_addresses(text: &str) -> Result<OutboundAddresses, String> {
     let range = (text != "none").then(|| super::inbound::parse_addresses(text)).transpose()?;
@@ -271,7 +271,7 @@ pub(super) fn parse_subnet(text: &str) -> Result<Ipv4Net, String> {
     parsed.ok_or_else(|| "expected an IPv4 address with a prefix length, such as 10.50.0.0/24".to_owned())
 }
 
-pub fn parse_range(text: &str) -> Result<Ipv4Net, String> {
+pub(crate) fn parse_range(text: &str) -> Result<Ipv4Net, String> {
     let range = text.trim().parse::<Ipv4Addr>().map(Ipv4Net::from).or_else(|_| parse_subnet(text));
     range.map_err(|_| "expected an IPv4 address or range, such as 192.0.2.20 or 192.0.2.0/24".to_owned())
 }

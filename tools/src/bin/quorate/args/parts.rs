@@ -10,7 +10,7 @@ use super::{Setting, parse_count};
 /// vCPU options.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "CPU")]
-pub struct CpuArgs {
+pub(crate) struct CpuArgs {
     /// CPU model: cluster, host, host-nested, x86-64-v2, x86-64-v3, x86-64-v4 [default: cluster]
     ///
     /// `cluster` is resolved when the guest starts: the full host CPU if all hosts are identical, else the highest
@@ -33,11 +33,11 @@ pub struct CpuArgs {
 }
 
 impl CpuArgs {
-    pub fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         *self != CpuArgs::default()
     }
 
-    pub fn apply(self, cpu: &mut Option<Cpu>) {
+    pub(crate) fn apply(self, cpu: &mut Option<Cpu>) {
         if !self.is_given() {
             return;
         }
@@ -49,7 +49,7 @@ impl CpuArgs {
     }
 }
 
-pub fn parse_model(text: &str) -> Result<CpuModel, String> {
+pub(crate) fn parse_model(text: &str) -> Result<CpuModel, String> {
     let models = CpuModel::ALL;
     let known = models.into_iter().find(|model| model.name() == text);
     known.ok_or_else(|| format!("invalid CPU model {text:?}; use one of {}", models.map(CpuModel::name).join(", ")))
@@ -71,7 +71,7 @@ fn parse_topology(text: &str) -> Result<Setting<Topology>, String> {
 /// Live migration options.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
 #[command(next_help_heading = "Migration")]
-pub struct MigrationArgs {
+pub(crate) struct MigrationArgs {
     /// Allow automatic migration, such as when a host enters maintenance [default: true]
     #[arg(long)]
     pub migrate_automatically: Option<bool>,
@@ -110,11 +110,11 @@ pub(super) fn parse_mib_per_second(text: &str) -> Result<Setting<u32>, String> {
 }
 
 impl MigrationArgs {
-    pub fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         *self != MigrationArgs::default()
     }
 
-    pub fn apply(self, policy: &mut Option<MigrationPolicy>) {
+    pub(crate) fn apply(self, policy: &mut Option<MigrationPolicy>) {
         if !self.is_given() {
             return;
         }
@@ -126,7 +126,7 @@ impl MigrationArgs {
     }
 
     /// Replaces `none` with the built-in default, because a cluster has no parent to inherit from.
-    pub fn with_defaults(self) -> MigrationArgs {
+    pub(crate) fn with_defaults(self) -> MigrationArgs {
         let or = |given: Option<Setting<u32>>, most| given.map(|given| Setting::Some(given.value().unwrap_or(most)));
         let MigrationPolicy { downtime_ms, .. } = MigrationPolicy::DEFAULT;
         MigrationArgs {

@@ -8,7 +8,7 @@ use super::inventory::limit;
 use super::{Setting, parse_count, parse_memory_mib, parse_size};
 
 #[derive(Debug, Subcommand)]
-pub enum ProjectCommand {
+pub(crate) enum ProjectCommand {
     /// List projects with their usage and limits
     #[command(after_help = "Example:\n  quorate project list")]
     List,
@@ -46,7 +46,7 @@ pub enum ProjectCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct ProjectArgs {
+pub(crate) struct ProjectArgs {
     /// One line of text; '' clears it
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
@@ -74,7 +74,7 @@ pub struct ProjectArgs {
 }
 
 impl ProjectArgs {
-    pub fn into_body(self, name: Option<String>) -> ProjectBody {
+    pub(crate) fn into_body(self, name: Option<String>) -> ProjectBody {
         let list = |names: Vec<String>| match names.as_slice() {
             [] => None,
             [only] if only.is_empty() => Some(Vec::new()),
@@ -98,7 +98,7 @@ impl ProjectArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct ProjectObjectsArgs {
+pub(crate) struct ProjectObjectsArgs {
     /// The project
     pub name: String,
     /// KIND is vm, disk, template, pool, network, security-group, floating-ip or backup-schedule

@@ -12,7 +12,7 @@ use super::backup::parse_retention;
 use super::parts::parse_mib_per_second;
 
 #[derive(Debug, Subcommand)]
-pub enum RepositoryCommand {
+pub(crate) enum RepositoryCommand {
     /// List the backup repositories
     ///
     /// The size is that at the last prune.
@@ -130,7 +130,7 @@ pub enum RepositoryCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct RepositoryArgs {
+pub(crate) struct RepositoryArgs {
     pub name: String,
     #[command(flatten)]
     pub location: LocationArgs,
@@ -138,7 +138,7 @@ pub struct RepositoryArgs {
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("location").required(true).args(["directory", "nfs", "s3"])))]
-pub struct LocationArgs {
+pub(crate) struct LocationArgs {
     /// Directory that every host has at this path, such as one on a mounted share
     ///
     /// Its parent must exist.
@@ -171,7 +171,7 @@ pub struct LocationArgs {
 }
 
 #[derive(Debug, Default, PartialEq, Args)]
-pub struct RepositorySettingsArgs {
+pub(crate) struct RepositorySettingsArgs {
     /// Whether the S3 credentials cannot delete [default: detected when they are set]
     ///
     /// `backup repository maintain` then verifies and prunes the repository in place of the site.
@@ -195,7 +195,7 @@ pub struct RepositorySettingsArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct MaintainArgs {
+pub(crate) struct MaintainArgs {
     #[command(flatten)]
     pub location: LocationArgs,
     /// File with the recovery key or with the recovery sheet; `-` is standard input [default: prompt]
@@ -213,7 +213,7 @@ pub struct MaintainArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct S3CredentialArgs {
+pub(crate) struct S3CredentialArgs {
     /// S3 access key ID
     #[arg(long, value_name = "ID", requires = "secret_key_file")]
     pub access_key_id: Option<String>,

@@ -5,7 +5,7 @@ use hostd_api::role::ScopeKind;
 use statemachine::state::Permission;
 
 #[derive(Debug, Subcommand)]
-pub enum RoleCommand {
+pub(crate) enum RoleCommand {
     /// List the built-in roles on the site, clusters and VMs, or with --all every role assignment
     ///
     /// --vm shows the roles that apply to that VM. The other options list the roles on their object.
@@ -47,7 +47,7 @@ pub enum RoleCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct BindingArgs {
+pub(crate) struct BindingArgs {
     /// User: NAME, or NAME@DIRECTORY
     #[arg(long, value_name = "NAME", required_unless_present = "group", conflicts_with = "group")]
     pub user: Option<String>,
@@ -61,7 +61,7 @@ pub struct BindingArgs {
 /// The object of a role. Without any, it is the site.
 #[derive(Debug, Args)]
 #[group(id = "object", multiple = false)]
-pub struct ObjectArgs {
+pub(crate) struct ObjectArgs {
     /// On the clusters of this data center, and for an admin its storage domains
     #[arg(long, value_name = "NAME")]
     data_center: Option<String>,
@@ -86,7 +86,7 @@ pub struct ObjectArgs {
 }
 
 impl ObjectArgs {
-    pub fn into_scope(self) -> (ScopeKind, Option<String>) {
+    pub(crate) fn into_scope(self) -> (ScopeKind, Option<String>) {
         let given = [
             (ScopeKind::DataCenter, self.data_center),
             (ScopeKind::Cluster, self.cluster),
@@ -101,7 +101,7 @@ impl ObjectArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum CustomRoleCommand {
+pub(crate) enum CustomRoleCommand {
     /// List custom roles
     #[command(after_help = "Example:\n  quorate role custom list")]
     List,
@@ -125,7 +125,7 @@ pub enum CustomRoleCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct CustomRoleArgs {
+pub(crate) struct CustomRoleArgs {
     pub name: String,
     /// Permissions, from `quorate role custom permissions`; repeatable, replaces all
     #[arg(long, alias = "permissions", value_name = "NAME", value_delimiter = ',', value_parser = parse_permission)]

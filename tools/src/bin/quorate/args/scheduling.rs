@@ -10,7 +10,7 @@ use super::Setting;
 /// Scheduling options of a VM.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "Placement")]
-pub struct SchedulingArgs {
+pub(crate) struct SchedulingArgs {
     /// Start priority when capacity is short: low, medium, high, or 1 to 100 [default: medium]
     ///
     /// A higher priority starts first.
@@ -38,7 +38,7 @@ fn parse_probe(text: &str) -> Result<Setting<Probe>, String> {
 }
 
 impl SchedulingArgs {
-    pub fn apply(self, scheduling: &mut Option<VmSchedulingBody>) {
+    pub(crate) fn apply(self, scheduling: &mut Option<VmSchedulingBody>) {
         if self == SchedulingArgs::default() {
             return;
         }
@@ -75,7 +75,7 @@ impl From<Evict> for Eviction {
 }
 
 /// Collects the given labels, dropping `none`.
-pub fn labels(given: Vec<String>) -> std::collections::BTreeSet<String> {
+pub(crate) fn labels(given: Vec<String>) -> std::collections::BTreeSet<String> {
     given.into_iter().filter(|label| label != "none").collect()
 }
 
@@ -91,7 +91,7 @@ fn parse_priority(text: &str) -> Result<u8, String> {
 /// Scheduling options of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "Placement")]
-pub struct ClusterSchedulingArgs {
+pub(crate) struct ClusterSchedulingArgs {
     /// Scheduling policy
     ///
     /// A new cluster has `evenly-distributed`.
@@ -112,7 +112,7 @@ pub struct ClusterSchedulingArgs {
 }
 
 impl ClusterSchedulingArgs {
-    pub fn into_body(self) -> Option<ClusterSchedulingBody> {
+    pub(crate) fn into_body(self) -> Option<ClusterSchedulingBody> {
         let body = ClusterSchedulingBody {
             policy: self.policy.map(Into::into),
             memory_overcommit_percent: self.memory_overcommit,
@@ -177,7 +177,7 @@ impl From<Rule> for Affinity {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum AffinityCommand {
+pub(crate) enum AffinityCommand {
     /// Create an affinity group
     #[command(after_help = "Examples:\n  \
          quorate affinity create dns --vms apart --vm dns1 --vm dns2             # never on the same host\n  \
@@ -234,7 +234,7 @@ pub enum AffinityCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct AffinityRules {
+pub(crate) struct AffinityRules {
     /// VM-to-VM rule
     #[arg(long, value_name = "RULE", value_enum)]
     pub vms: Option<Rule>,

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
-pub enum SimulateCommand {
+pub(crate) enum SimulateCommand {
     /// Simulate the simultaneous failure of these hosts
     #[command(after_help = "Examples:\n  quorate simulate host-failure n2\n  quorate simulate host-failure n2 n3")]
     HostFailure {

@@ -12,7 +12,7 @@ use super::{
 };
 
 #[derive(Debug, Args)]
-pub struct InitArgs {
+pub(crate) struct InitArgs {
     /// Name of the site
     #[arg(long, default_value = "default")]
     pub name: String,
@@ -24,7 +24,7 @@ pub struct InitArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct JoinArgs {
+pub(crate) struct JoinArgs {
     /// Join token, or - to read it from standard input
     pub token: String,
     /// Join as a vote-only witness, so that a two-host site survives the loss of either; needs no KVM or storage
@@ -50,7 +50,7 @@ impl From<FailoverProfileArg> for FailoverProfile {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum SiteCommand {
+pub(crate) enum SiteCommand {
     /// Change site-wide settings
     #[command(after_help = "Examples:\n  quorate site set --voters 5\n  quorate site set --failover-profile fast")]
     #[command(group = clap::ArgGroup::new("setting").required(true))]

@@ -10,7 +10,7 @@ use super::parts::parse_mib_per_second;
 use super::{Setting, parse_duration};
 
 #[derive(Debug, Subcommand)]
-pub enum SiteImportCommand {
+pub(crate) enum SiteImportCommand {
     /// Move the inventory and the VMs of a running oVirt engine to this site
     ///
     /// Run the steps in order. Each can be interrupted and repeated, from any machine. This site starts a VM only after
@@ -23,7 +23,7 @@ pub enum SiteImportCommand {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ImportStep {
+pub(crate) enum ImportStep {
     /// Read the engine, and write what would be kept, changed and dropped to the plan file
     Plan,
     /// Create the inventory by the plan file; VMs get empty disks
@@ -41,7 +41,7 @@ pub enum ImportStep {
 }
 
 #[derive(Debug, Args)]
-pub struct OvirtImportArgs {
+pub(crate) struct OvirtImportArgs {
     /// The engine, as https://NAME
     pub url: String,
     /// What to do

@@ -4,11 +4,11 @@ use statemachine::state::Smbios;
 
 /// The SMBIOS fields that were specified. An empty value restores the field's default.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SmbiosOptions(Vec<(String, String)>);
+pub(crate) struct SmbiosOptions(Vec<(String, String)>);
 
 impl SmbiosOptions {
     /// Sets the specified fields, and keeps the others.
-    pub fn apply(&self, smbios: &mut Smbios) {
+    pub(crate) fn apply(&self, smbios: &mut Smbios) {
         for (name, value) in &self.0 {
             set(smbios, name, value).expect("`parse_smbios` has validated the option");
         }
@@ -16,7 +16,7 @@ impl SmbiosOptions {
 }
 
 /// `uuid=9f1c...,manufacturer=VMware,, Inc.,serial=`. As in QEMU, two commas stand for one comma in a value.
-pub fn parse_smbios(text: &str) -> Result<SmbiosOptions, String> {
+pub(crate) fn parse_smbios(text: &str) -> Result<SmbiosOptions, String> {
     let mut options: Vec<(String, String)> = Vec::new();
     // An argument cannot contain NUL, so NUL can stand for an escaped comma.
     for part in text.replace(",,", "\0").split(',').map(|part| part.replace('\0', ",")) {

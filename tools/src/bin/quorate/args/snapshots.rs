@@ -10,7 +10,7 @@ use statemachine::state::DiskBus;
 use super::{Checksum, FileFormat, parse_bus, parse_duration, parse_size};
 
 #[derive(Debug, Args)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     pub vm: String,
     pub snapshot: String,
     /// Boot the VM instead of restoring the saved memory
@@ -19,7 +19,7 @@ pub struct RestoreArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum SnapshotCommand {
+pub(crate) enum SnapshotCommand {
     /// List the snapshots of a VM
     #[command(after_help = "Example:\n  quorate snapshot list web1")]
     List { vm: String },
@@ -74,7 +74,7 @@ pub enum SnapshotCommand {
 
 /// Arguments of commands that copy a VM's disks.
 #[derive(Debug, Args)]
-pub struct DuplicateArgs {
+pub(crate) struct DuplicateArgs {
     /// Source VM, which may be running
     pub vm: String,
     pub name: String,
@@ -90,7 +90,7 @@ pub struct DuplicateArgs {
 }
 
 impl DuplicateArgs {
-    pub fn original(&self) -> OriginalBody {
+    pub(crate) fn original(&self) -> OriginalBody {
         match self.snapshot.clone() {
             Some(snapshot) => OriginalBody::Snapshot { vm: self.vm.clone(), snapshot },
             None => OriginalBody::Vm(self.vm.clone()),
@@ -99,7 +99,7 @@ impl DuplicateArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum TemplateCommand {
+pub(crate) enum TemplateCommand {
     /// List templates with their versions
     #[command(after_help = "Example:\n  quorate template list")]
     List,
@@ -124,7 +124,7 @@ pub enum TemplateCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum PoolCommand {
+pub(crate) enum PoolCommand {
     /// List pools
     #[command(after_help = "Example:\n  quorate pool list")]
     List,
@@ -151,7 +151,7 @@ pub enum PoolCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct PoolArgs {
+pub(crate) struct PoolArgs {
     pub pool: String,
     /// NAME or NAME@VERSION
     #[arg(long)]
@@ -172,7 +172,7 @@ pub struct PoolArgs {
 
 /// The source of a new VM's disks.
 #[derive(Debug, Clone, Default, Args)]
-pub struct OriginArgs {
+pub(crate) struct OriginArgs {
     /// Source of the first disk: a local file, a URL or an existing disk; an ISO image is inserted into a CD-ROM drive
     #[arg(long, value_name = "FILE")]
     pub image: Option<PathBuf>,

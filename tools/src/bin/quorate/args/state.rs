@@ -3,7 +3,7 @@
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
-pub enum StateCommand {
+pub(crate) enum StateCommand {
     /// Compare the state digests of all hosts; they must match at the same seq
     ///
     /// The exit code is 1 if they differ.

@@ -9,7 +9,7 @@ const ISCSI_PORT: u16 = 3260;
 const CEPH_MONITOR_PORT: u16 = 6789;
 
 /// Parses `20GiB`, `1.5T` or `512 M`. All units are powers of 1024, including `GB`, as in oVirt and QEMU.
-pub fn parse_size(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     let wrong = || format!("invalid size {text:?}; write 512MiB, 20GiB or 1.5TiB");
     let (number, unit) = text.trim().split_at(text.trim().find(char::is_alphabetic).ok_or_else(wrong)?);
     let shift = match unit.to_ascii_lowercase().as_str() {
@@ -58,7 +58,7 @@ fn domain_usage(verb: &str) -> String {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("place").required(true).args(["path", "shared", "nfs", "lun", "cephfs", "rbd"])))]
 #[command(group(ArgGroup::new("ceph").args(["cephfs", "rbd"])))]
-pub struct DomainArgs {
+pub(crate) struct DomainArgs {
     /// Name of the storage domain
     pub name: String,
     /// Local directory on the connected host, for that host's VMs only
@@ -107,7 +107,7 @@ pub struct DomainArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum StorageCommand {
+pub(crate) enum StorageCommand {
     /// List storage domains
     #[command(after_help = "Example:\n  quorate storage list")]
     List,
@@ -227,7 +227,7 @@ pub enum StorageCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum JobCommand {
+pub(crate) enum JobCommand {
     /// List active jobs
     #[command(after_help = "Example:\n  quorate job list --all")]
     List {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
-pub enum StoreCommand {
+pub(crate) enum StoreCommand {
     /// Check the integrity of the data directory, read-only
     ///
     /// Checks the votes, the Raft log, the events, and that the snapshot matches the state that the events produce. The

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use super::parse_duration;
 
 #[derive(Debug, Subcommand)]
-pub enum SupportCommand {
+pub(crate) enum SupportCommand {
     /// Collect logs, events, metrics and configuration of all hosts into one archive, without secrets
     ///
     /// The archive contains names and addresses, and lists anything that could not be collected.

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use hostd_api::task::{TaskId, TaskKind};
 
 #[derive(Debug, Subcommand)]
-pub enum TaskCommand {
+pub(crate) enum TaskCommand {
     /// List active tasks
     #[command(after_help = "Example:\n  quorate task list --all")]
     List {

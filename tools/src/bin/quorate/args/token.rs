@@ -5,7 +5,7 @@ use clap::Subcommand;
 use super::{Purpose, parse_duration};
 
 #[derive(Debug, Subcommand)]
-pub enum TokenCommand {
+pub(crate) enum TokenCommand {
     /// Create a token and print it; it is shown only once
     ///
     /// The site stores only the hash of the token. A token never exceeds the current roles of the user who creates it.

@@ -12,7 +12,7 @@ use statemachine::network::IpProtocol;
 use super::{parse_duration, parse_range};
 
 #[derive(Debug, Subcommand)]
-pub enum SecurityGroupCommand {
+pub(crate) enum SecurityGroupCommand {
     /// Create a group that allows all outbound connections and no inbound ones
     #[command(after_help = "Examples:
   quorate security-group create web
@@ -68,7 +68,7 @@ pub enum SecurityGroupCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum AddressSetCommand {
+pub(crate) enum AddressSetCommand {
     /// Create an address set
     #[command(after_help = "Example:\n  quorate security-group address-set create office 192.0.2.0/24 2001:db8::/48")]
     Create {
@@ -101,7 +101,7 @@ pub enum AddressSetCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct RuleArgs {
+pub(crate) struct RuleArgs {
     /// Name of the group
     pub name: String,
     /// in|out tcp|udp|icmp|any [PORTS] [from|to ADDRESS[/PREFIX] | group NAME | set NAME]
@@ -110,7 +110,7 @@ pub struct RuleArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct NicArgs {
+pub(crate) struct NicArgs {
     pub vm: String,
     /// ID of the NIC
     pub nic: String,
@@ -145,10 +145,10 @@ pub struct NicArgs {
 const POLICY_OPTIONS: [&str; 4] = ["groups", "rate_in", "rate_out", "mirror"];
 
 #[derive(Debug, Clone)]
-pub struct FurtherAddresses(pub Vec<Ipv4Net>);
+pub(crate) struct FurtherAddresses(pub Vec<Ipv4Net>);
 
 #[derive(Debug, Args)]
-pub struct CaptureArgs {
+pub(crate) struct CaptureArgs {
     pub vm: String,
     /// ID of the NIC; required if the VM has several
     #[arg(long, value_name = "ID")]
@@ -168,7 +168,7 @@ pub struct CaptureArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct ExplainArgs {
+pub(crate) struct ExplainArgs {
     /// The end that connects: VM, VM/NIC, either with @ADDRESS, or an address
     pub source: String,
     /// The other end, with :PORT for TCP and UDP; an IPv6 address then needs brackets
@@ -200,7 +200,7 @@ fn parse_groups(text: &str) -> Result<BTreeSet<String>, String> {
 }
 
 /// Returns kbit/s, and 0 for no limit. The unit is required, because other products default to different ones.
-pub fn parse_rate(text: &str) -> Result<u32, String> {
+pub(crate) fn parse_rate(text: &str) -> Result<u32, String> {
     let text = text.trim();
     if ["none", "0"].contains(&text) {
         return Ok(0);

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use hostd_client::duration::parse_duration;
 
 #[derive(Debug, Subcommand)]
-pub enum UserCommand {
+pub(crate) enum UserCommand {
     /// List local users, and directory users who have signed in
     #[command(after_help = "Example:\n  quorate user list")]
     List,
@@ -48,7 +48,7 @@ pub enum UserCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct UserArgs {
+pub(crate) struct UserArgs {
     /// NAME, or NAME@DIRECTORY
     pub user: String,
     /// Display name
@@ -71,7 +71,7 @@ pub struct UserArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum DirectoryCommand {
+pub(crate) enum DirectoryCommand {
     /// List directories, without their secrets
     #[command(after_help = "Example:\n  quorate directory list")]
     List,
@@ -165,7 +165,7 @@ pub enum DirectoryCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct DirectoryArgs {
+pub(crate) struct DirectoryArgs {
     /// Directory name; its users and groups are named NAME@DIRECTORY
     #[arg(value_name = "DIRECTORY")]
     pub name: String,

@@ -11,7 +11,7 @@ use statemachine::state::{
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     #[value(alias = "wide")]
     Table,
     Json,
@@ -207,10 +207,10 @@ impl From<StreamStart> for StartFrom {
 }
 
 use hostd_client::duration::moment;
-pub use hostd_client::duration::parse_duration;
+pub(crate) use hostd_client::duration::parse_duration;
 
 /// Parses a seq, a duration ago, or a time. The time zone defaults to the local one and the date to today.
-pub fn parse_when(text: &str) -> Result<At, String> {
+pub(crate) fn parse_when(text: &str) -> Result<At, String> {
     if let Ok(seq) = text.trim().parse() {
         return Ok(At::Seq(Seq(seq)));
     }
@@ -218,13 +218,13 @@ pub fn parse_when(text: &str) -> Result<At, String> {
 }
 
 /// A size as for disks, which must be a whole number of MiB.
-pub fn parse_memory_mib(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_memory_mib(text: &str) -> Result<u64, String> {
     let bytes = super::parse_size(text).ok().filter(|bytes| bytes.is_multiple_of(1 << 20));
     bytes.map(|bytes| bytes >> 20).ok_or_else(|| format!("invalid memory size {text:?}; write 512MiB or 2GiB"))
 }
 
 /// Parses `+09:00`, `-3:30` or `+9` into minutes.
-pub fn parse_clock_offset(text: &str) -> Result<i32, String> {
+pub(crate) fn parse_clock_offset(text: &str) -> Result<i32, String> {
     let wrong = || format!("invalid UTC offset {text:?}; write +09:00 or -03:30");
     let (sign, time) = match text.strip_prefix('-') {
         Some(time) => (-1, time),
@@ -238,14 +238,14 @@ pub fn parse_clock_offset(text: &str) -> Result<i32, String> {
 
 /// The new value of an optional setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Setting<T> {
+pub(crate) enum Setting<T> {
     /// Clears the setting.
     None,
     Some(T),
 }
 
 impl<T> Setting<T> {
-    pub fn value(self) -> Option<T> {
+    pub(crate) fn value(self) -> Option<T> {
         match self {
             Setting::None => None,
             Setting::Some(value) => Some(value),
@@ -253,20 +253,20 @@ impl<T> Setting<T> {
     }
 
     /// Returns `given` if it was specified, else `present`.
-    pub fn over(given: Option<Setting<T>>, present: Option<T>) -> Option<T> {
+    pub(crate) fn over(given: Option<Setting<T>>, present: Option<T>) -> Option<T> {
         given.map_or(present, Setting::value)
     }
 }
 
 /// `KEY=VALUE`.
-pub fn parse_pair(text: &str) -> Result<(String, String), String> {
+pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
     let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
     let (key, value) = pair.ok_or_else(|| format!("expected KEY=VALUE, got {text:?}"))?;
     Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
 /// The values of a repeated `KEY=VALUE` option. Collecting them would silently keep only the last value of a key.
-pub fn unique_pairs(option: &str, pairs: Vec<(String, String)>) -> Result<BTreeMap<String, String>, String> {
+pub(crate) fn unique_pairs(option: &str, pairs: Vec<(String, String)>) -> Result<BTreeMap<String, String>, String> {
     let mut map = BTreeMap::new();
     for (key, value) in pairs {
         if map.insert(key.clone(), value).is_some() {
@@ -277,7 +277,7 @@ pub fn unique_pairs(option: &str, pairs: Vec<(String, String)>) -> Result<BTreeM
 }
 
 /// A whole number, or `none`.
-pub fn parse_count(text: &str) -> Result<Setting<u32>, String> {
+pub(crate) fn parse_count(text: &str) -> Result<Setting<u32>, String> {
     match text {
         "none" => Ok(Setting::None),
         _ => text.parse().map(Setting::Some).map_err(|_| format!("expected a whole number or `none`, got {text:?}")),

@@ -12,7 +12,7 @@ use super::{
 };
 
 #[derive(Debug, Subcommand)]
-pub enum VmCommand {
+pub(crate) enum VmCommand {
     /// Create a VM
     ///
     /// The VM boots from its first disk, or from --kernel. If no disk or CD-ROM is bootable, it tries a network boot
@@ -349,7 +349,7 @@ Examples:
 // Verbs that take only VMs and do not wait. `commands/vm.rs` runs all of them in the same way. This is no doc comment,
 // because clap would show it as the description of `quorate vm`.
 #[derive(Debug, Subcommand)]
-pub enum VmAction {
+pub(crate) enum VmAction {
     /// Hard-reset a VM; it stays on its host
     #[command(after_help = "Example:\n  quorate vm reset web1")]
     Reset(VmNames),
@@ -369,14 +369,14 @@ pub enum VmAction {
 }
 
 #[derive(Debug, Args)]
-pub struct VmNames {
+pub(crate) struct VmNames {
     #[arg(required = true, value_name = "VM")]
     vms: Vec<String>,
 }
 
 impl VmAction {
     /// The VMs, the last segment of the API path, and the text that follows `vm NAME` in the confirmation.
-    pub fn parts(&self) -> (&[String], &'static str, &'static str) {
+    pub(crate) fn parts(&self) -> (&[String], &'static str, &'static str) {
         match self {
             VmAction::Reset(names) => (&names.vms, "reset", "is being reset"),
             VmAction::Pause(names) => (&names.vms, "pause", "is being paused"),
@@ -387,7 +387,7 @@ impl VmAction {
 }
 
 #[derive(Debug, Args)]
-pub struct SshArgs {
+pub(crate) struct SshArgs {
     /// The default user is the one in the VM's cloud-init settings
     #[arg(value_name = "[USER@]VM")]
     pub destination: String,
@@ -397,7 +397,7 @@ pub struct SshArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct VmFilters {
+pub(crate) struct VmFilters {
     /// Only the VMs on this host
     #[arg(long)]
     host: Option<String>,
@@ -417,7 +417,7 @@ pub struct VmFilters {
 
 impl VmFilters {
     /// The words of a search that also requires the filters.
-    pub fn narrow(self, search: Vec<String>) -> Vec<String> {
+    pub(crate) fn narrow(self, search: Vec<String>) -> Vec<String> {
         // The names that `virsh` and `qm` print.
         let status = self.status.map(|status| match status.as_str() {
             "running" => "up".to_owned(),

@@ -7,7 +7,7 @@ use clap::Args;
 use super::{MachineArgs, MetadataArgs, OriginArgs, SchedulingArgs, Strategy, parse_duration};
 
 #[derive(Debug, Args)]
-pub struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// UUID of the VM, which only a site admin may choose [default: a new one]
     ///
     /// No VM may have it as its ID or SMBIOS UUID. A storage domain that is imported later with a VM of this ID adds

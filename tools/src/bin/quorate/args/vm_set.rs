@@ -5,7 +5,7 @@ use clap::Args;
 use super::{MachineArgs, MetadataArgs, SchedulingArgs, Strategy};
 
 #[derive(Debug, Args)]
-pub struct ChangeArgs {
+pub(crate) struct ChangeArgs {
     pub vm: String,
     /// New name
     #[arg(long, value_name = "NAME")]

@@ -6,7 +6,7 @@ use super::parse_duration;
 
 // Not a doc comment, which clap would use as the help of the commands that include this option.
 #[derive(Debug, Clone, Copy, Args)]
-pub struct ShutdownArgs {
+pub(crate) struct ShutdownArgs {
     /// How long the guest gets to shut down before the operation fails, also with --no-wait
     ///
     /// By default, the guest gets `shutdown_ms` of its host, and the command waits for at most 2 minutes. The exit code

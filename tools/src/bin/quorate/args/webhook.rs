@@ -8,7 +8,7 @@ use hostd_api::read::At;
 use super::parse_when;
 
 #[derive(Debug, Subcommand)]
-pub enum WebhookCommand {
+pub(crate) enum WebhookCommand {
     /// List webhooks and their delivery status
     ///
     /// Only the host part of a URL is shown, because the remainder often contains a credential.
@@ -41,7 +41,7 @@ pub enum WebhookCommand {
 }
 
 #[derive(Debug, Args)]
-pub struct WebhookArgs {
+pub(crate) struct WebhookArgs {
     pub name: String,
     /// URL of a web server (https://), a mail server (smtps://, smtp://) or an SNMP manager (snmp://)
     pub url: String,

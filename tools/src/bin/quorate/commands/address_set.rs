@@ -12,7 +12,7 @@ use crate::output;
 
 const PATH: [&str; 2] = ["v1", "address-sets"];
 
-pub async fn run(context: &Context, command: AddressSetCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: AddressSetCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
     let (response, name, outcome): (WriteResponse, _, _) = match command {
         AddressSetCommand::List => return output::show(format, &client.get::<List<AddressSetView>>(&PATH, &()).await?),

@@ -13,7 +13,7 @@ use super::{Context, job};
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn run(context: &Context, vm: &str, storage: Option<String>) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, vm: &str, storage: Option<String>) -> Result<(), Failure> {
     let before = context.client.vm(vm, None).await?.item;
     let warning = missing_variables(&before, context.is_local);
     let result = context.client.post::<WriteResponse>(&["v1", "vms", vm, "adopt"], &DiskAdopt { storage }).await;

@@ -8,7 +8,7 @@ use crate::args::AffinityCommand;
 use crate::exit::Failure;
 use crate::output::{self, AffinityStatus, Show};
 
-pub async fn run(context: &Context, command: AffinityCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: AffinityCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         AffinityCommand::Create { name, cluster, rules, vm, host } => {

@@ -21,7 +21,7 @@ use crate::args::{
 use crate::exit::Failure;
 use crate::output::{self, Show};
 
-pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: BackupCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
     match command {
         BackupCommand::Status => {
@@ -113,7 +113,7 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
     }
 }
 
-pub async fn warn_of_excluded_disks(context: &Context, vm: &str) -> Result<(), Failure> {
+pub(crate) async fn warn_of_excluded_disks(context: &Context, vm: &str) -> Result<(), Failure> {
     let Item::<VmView> { item, .. } = context.client.get(&["v1", "vms", vm], &()).await?;
     for disk in item.spec.disks.iter().filter(|disk| disk.is_excluded_from_backups()) {
         let why = if disk.no_backup { "excluded" } else { "shareable or read-only" };
@@ -122,7 +122,7 @@ pub async fn warn_of_excluded_disks(context: &Context, vm: &str) -> Result<(), F
     Ok(())
 }
 
-pub async fn repository_names(context: &Context, chosen: Option<String>) -> Result<Vec<String>, Failure> {
+pub(crate) async fn repository_names(context: &Context, chosen: Option<String>) -> Result<Vec<String>, Failure> {
     let names: Vec<_> = match chosen {
         Some(name) => vec![name],
         None => repository::list(context).await?.items.into_iter().map(|it| it.name).collect(),
@@ -135,7 +135,7 @@ pub async fn repository_names(context: &Context, chosen: Option<String>) -> Resu
     }
 }
 
-pub async fn repository_of(context: &Context, place: InRepository) -> Result<String, Failure> {
+pub(crate) async fn repository_of(context: &Context, place: InRepository) -> Result<String, Failure> {
     match &repository_names(context, place.repository).await?[..] {
         [only] => Ok(only.clone()),
         several => Err(Failure::Usage(format!("choose one of {} with --repository", several.join(", ")))),
@@ -233,12 +233,16 @@ async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(),
 }
 
 /// Completes a command that ordered a task.
-pub async fn finish(context: &Context, response: &WriteResponse) -> Result<(), Failure> {
+pub(crate) async fn finish(context: &Context, response: &WriteResponse) -> Result<(), Failure> {
     finish_with(context, response, None).await
 }
 
 /// `done` replaces the description of the task's result.
-pub async fn finish_with(context: &Context, response: &WriteResponse, done: Option<&str>) -> Result<(), Failure> {
+pub(crate) async fn finish_with(
+    context: &Context,
+    response: &WriteResponse,
+    done: Option<&str>,
+) -> Result<(), Failure> {
     if context.waiting.no_wait {
         let queued = format!("backup task {0} queued; follow it with `quorate backup wait {0}`", response.seq);
         return output::done(context.format, response, &queued);
@@ -248,7 +252,7 @@ pub async fn finish_with(context: &Context, response: &WriteResponse, done: Opti
 }
 
 /// A copy is the first step of its repository's retention task, whose description does not mention it.
-pub async fn finish_copy(context: &Context, response: &WriteResponse, repository: &str) -> Result<(), Failure> {
+pub(crate) async fn finish_copy(context: &Context, response: &WriteResponse, repository: &str) -> Result<(), Failure> {
     if context.waiting.no_wait {
         return finish(context, response).await;
     }
@@ -258,7 +262,7 @@ pub async fn finish_copy(context: &Context, response: &WriteResponse, repository
 }
 
 /// Polls the task until it ends.
-pub async fn wait(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<BackupTaskView, Failure> {
+pub(crate) async fn wait(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<BackupTaskView, Failure> {
     wait_as(context, id, min_seq, output::backup_work).await
 }
 

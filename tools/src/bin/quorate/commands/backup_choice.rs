@@ -14,7 +14,7 @@ use crate::exit::Failure;
 use crate::output;
 
 /// Prefers the VMs that have a backup in the selected project, because another project may have reused the name.
-pub async fn candidates(
+pub(crate) async fn candidates(
     context: &Context,
     listed: &[BackupView],
     existing: Option<&str>,
@@ -31,7 +31,7 @@ pub async fn candidates(
 }
 
 /// A name alone must not hand another tenant's data to the selected project.
-pub async fn check_project(context: &Context, chosen: &BackupView) -> Result<(), Failure> {
+pub(crate) async fn check_project(context: &Context, chosen: &BackupView) -> Result<(), Failure> {
     let Some(project) = &context.project else { return Ok(()) };
     let query = BackupQuery { vm: Some(chosen.vm_id.clone()) };
     if project.objects.iter().any(|it| it.kind == ProjectObjectKind::Vm && it.id == chosen.vm_id)
@@ -54,7 +54,7 @@ fn prefer_vms(listed: &[BackupView], vms: &BTreeSet<String>, overwritten: Option
 }
 
 /// For a backup that has only the name of the existing VM. Returns a warning, unless the restore would overwrite that VM.
-pub fn check_foreign(args: &BackupRestoreArgs) -> Result<String, Failure> {
+pub(crate) fn check_foreign(args: &BackupRestoreArgs) -> Result<String, Failure> {
     let vm = names::normal(&args.vm);
     let scope = args.group.map(|group| format!(" in group {group}")).unwrap_or_default();
     let foreign = format!("all backups named {vm}{scope} are of another VM, or of this one before it was restored");
@@ -66,7 +66,7 @@ pub fn check_foreign(args: &BackupRestoreArgs) -> Result<String, Failure> {
 
 /// `backups` are those of all VMs that had the name, oldest first. `existing` is the id of the VM that has it now.
 /// Returns warnings too. Without `--backup`, the result is the VM's last backup by time, which [`newest`] must confirm.
-pub fn choose(
+pub(crate) fn choose(
     mut backups: Vec<BackupView>,
     existing: Option<&str>,
     args: &BackupRestoreArgs,
@@ -101,7 +101,7 @@ pub fn choose(
     Ok((chosen, warnings))
 }
 
-pub fn by_prefix(mut backups: Vec<BackupView>, vm: &str, prefix: &str) -> Result<BackupView, Failure> {
+pub(crate) fn by_prefix(mut backups: Vec<BackupView>, vm: &str, prefix: &str) -> Result<BackupView, Failure> {
     let see = format!("see `quorate backup list {vm}`");
     backups.retain(|it| it.id.starts_with(&prefix.to_lowercase()));
     match (backups.pop(), backups.is_empty()) {
@@ -113,7 +113,11 @@ pub fn by_prefix(mut backups: Vec<BackupView>, vm: &str, prefix: &str) -> Result
 
 /// The backup with the VM's real state at the time of `last`. Never falls back from a damaged
 /// backup to an older one, because that would silently lose more data.
-pub async fn newest(context: &Context, last: &BackupView, repository: Option<String>) -> Result<BackupView, Failure> {
+pub(crate) async fn newest(
+    context: &Context,
+    last: &BackupView,
+    repository: Option<String>,
+) -> Result<BackupView, Failure> {
     let query = NewestBackupQuery { vm_id: last.vm_id.clone(), repository, before: Some(last.at) };
     let chosen = context.client.newest_backup(&query).await?.items.pop();
     let vm = printable(&last.vm);

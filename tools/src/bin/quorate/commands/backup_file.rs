@@ -28,7 +28,7 @@ const CHUNK_BYTES: u64 = 1 << 20;
 
 /// One state of a disk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Version {
+pub(crate) struct Version {
     pub disk: DiskId,
     pub disk_name: String,
     pub snapshot: Option<String>,
@@ -38,7 +38,7 @@ pub struct Version {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Update {
+pub(crate) struct Update {
     pub to: Version,
     pub zeros: Vec<Range<u64>>,
     /// The ranges that are in the part file.
@@ -63,7 +63,7 @@ enum Manifest {
 }
 
 impl Version {
-    pub fn is(&self, other: &Version) -> bool {
+    pub(crate) fn is(&self, other: &Version) -> bool {
         (self.disk, &self.etag) == (other.disk, &other.etag)
     }
 }
@@ -79,7 +79,7 @@ fn manifest_path(path: &Path) -> PathBuf {
 }
 
 /// Whether the manifest of `path` describes it as a downloaded disk of this size.
-pub fn is_download(path: &Path, bytes: u64) -> bool {
+pub(crate) fn is_download(path: &Path, bytes: u64) -> bool {
     let manifest = fs::read(manifest_path(path)).ok().and_then(|json| serde_json::from_slice::<Manifest>(&json).ok());
     match manifest {
         Some(Manifest::Complete { holds, .. }) => holds.bytes == bytes,
@@ -121,7 +121,7 @@ fn chunks(range: &Range<u64>) -> impl Iterator<Item = (u64, usize)> + use<> {
 }
 
 /// Receives the downloaded data. It is deleted when dropped, unless a backup has taken it over.
-pub struct Part {
+pub(crate) struct Part {
     pub file: File,
     path: Option<PathBuf>,
 }
@@ -131,7 +131,7 @@ impl Part {
         with_suffix(backup, ".quorate-part")
     }
 
-    pub fn create(backup: &Path, bytes: u64) -> io::Result<Part> {
+    pub(crate) fn create(backup: &Path, bytes: u64) -> io::Result<Part> {
         let path = Part::path_for(backup);
         let mut options = File::options();
         // A link in a shared directory must not make root overwrite another file.
@@ -142,7 +142,7 @@ impl Part {
     }
 
     /// Makes a full download the backup.
-    pub fn persist(mut self, path: &Path, holds: Version) -> io::Result<()> {
+    pub(crate) fn persist(mut self, path: &Path, holds: Version) -> io::Result<()> {
         self.file.sync_all()?;
         check_absent(path)?;
         fs::rename(Part::path_for(path), path)?;
@@ -165,7 +165,7 @@ impl Drop for Part {
     }
 }
 
-pub fn check_absent(path: &Path) -> io::Result<()> {
+pub(crate) fn check_absent(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
         Ok(_) => {
             Err(io::Error::new(io::ErrorKind::AlreadyExists, "it exists; name a new file, or update it with --since"))
@@ -175,14 +175,14 @@ pub fn check_absent(path: &Path) -> io::Result<()> {
 }
 
 /// An existing backup, locked against other downloads.
-pub struct BackupFile {
+pub(crate) struct BackupFile {
     file: File,
     path: PathBuf,
 }
 
 impl BackupFile {
     /// Finishes an interrupted update.
-    pub fn open(path: &Path) -> io::Result<BackupFile> {
+    pub(crate) fn open(path: &Path) -> io::Result<BackupFile> {
         let backup =
             BackupFile { file: lock(File::options().read(true).write(true).open(path)?)?, path: path.to_owned() };
         let Some(Manifest::Updating { update, inode }) = backup.manifest() else { return Ok(backup) };
@@ -199,23 +199,23 @@ impl BackupFile {
     }
 
     /// `None` if the file has no manifest, or was modified after that was written.
-    pub fn holds(&self) -> Option<Version> {
+    pub(crate) fn holds(&self) -> Option<Version> {
         let (Manifest::Complete { holds, modified }, now) = (self.manifest()?, self.file.metadata().ok()?) else {
             return None;
         };
         (now.len() == holds.bytes && now.modified().ok()? == modified).then_some(holds)
     }
 
-    pub fn bytes(&self) -> io::Result<u64> {
+    pub(crate) fn bytes(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
     }
 
-    pub fn has(&self, at: u64, expected: &[u8]) -> io::Result<bool> {
+    pub(crate) fn has(&self, at: u64, expected: &[u8]) -> io::Result<bool> {
         let mut found = vec![0; expected.len()];
         self.file.read_exact_at(&mut found, at).map(|()| found == expected)
     }
 
-    pub fn has_zeros(&self, range: Range<u64>) -> io::Result<bool> {
+    pub(crate) fn has_zeros(&self, range: Range<u64>) -> io::Result<bool> {
         let (zeros, mut at) = (vec![0; CHUNK_BYTES as usize], range.start);
         loop {
             at = match seek(&self.file, SeekFrom::Data(at)) {
@@ -230,7 +230,7 @@ impl BackupFile {
         }
     }
 
-    pub fn apply(&self, mut part: Part, update: Update) -> io::Result<()> {
+    pub(crate) fn apply(&self, mut part: Part, update: Update) -> io::Result<()> {
         part.file.sync_all()?;
         // A full file system should fail the run before the first byte changes.
         for range in &update.data {

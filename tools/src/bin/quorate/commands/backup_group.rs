@@ -12,7 +12,7 @@ use super::{Context, backup};
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn create(context: &Context, body: BackupGroupCreate) -> Result<(), Failure> {
+pub(crate) async fn create(context: &Context, body: BackupGroupCreate) -> Result<(), Failure> {
     let response: WriteResponse = context.client.post(&["v1", "backup-groups"], &body).await?;
     for vm in &body.vms {
         backup::warn_of_excluded_disks(context, vm).await?;
@@ -34,13 +34,13 @@ pub async fn create(context: &Context, body: BackupGroupCreate) -> Result<(), Fa
     output::done(context.format, &tasks, &lines.join("\n"))
 }
 
-pub fn is_in_group(entry: &LedgerEntryView, group: u64) -> bool {
+pub(crate) fn is_in_group(entry: &LedgerEntryView, group: u64) -> bool {
     entry.group.is_some_and(|it| it.id == group)
 }
 
 /// The backup of `vm` among `entries`, which are those of all VMs. Fails unless every member of the group can be
 /// restored. `existing` is the id of the VM that has the name now.
-pub fn choose<'a>(
+pub(crate) fn choose<'a>(
     entries: &'a [LedgerEntryView],
     group: u64,
     vm: &str,

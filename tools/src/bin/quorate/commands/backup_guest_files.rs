@@ -21,7 +21,7 @@ async fn resolve(context: &Context, args: BackupFileArgs) -> Result<(String, Str
     Ok((repository, backup, BackupFileQuery { path, filesystem }))
 }
 
-pub async fn list(context: &Context, args: BackupFileArgs) -> Result<(), Failure> {
+pub(crate) async fn list(context: &Context, args: BackupFileArgs) -> Result<(), Failure> {
     let (repository, backup, query) = resolve(context, args).await?;
     let directory = context.client.backup_files(&repository, &backup, &query).await?;
     let filesystems = directory.filesystems.join(", ");
@@ -33,7 +33,7 @@ pub async fn list(context: &Context, args: BackupFileArgs) -> Result<(), Failure
 }
 
 /// The file appears only when it is complete, and never replaces another.
-pub async fn extract(context: &Context, args: BackupFileArgs, target: &Path) -> Result<(), Failure> {
+pub(crate) async fn extract(context: &Context, args: BackupFileArgs, target: &Path) -> Result<(), Failure> {
     let failed = |error: std::io::Error| Failure::Local(format!("cannot write {}: {error}", target.display()));
     if context.is_dry_run {
         return Err(Failure::Usage("`backup extract` does not support --dry-run".to_owned()));

@@ -44,7 +44,7 @@ async fn read_all(
     Ok((all, failure))
 }
 
-pub async fn list(
+pub(crate) async fn list(
     context: &Context,
     vm: Option<String>,
     repository: Option<String>,
@@ -67,7 +67,7 @@ pub async fn list(
 }
 
 /// The complete backups of VMs in the repositories that respond.
-pub async fn list_readable(context: &Context) -> Result<Vec<BackupView>, Failure> {
+pub(crate) async fn list_readable(context: &Context) -> Result<Vec<BackupView>, Failure> {
     let entries = read_all(context, None, &LedgerQuery::default()).await?.0.items.into_iter();
     let entries = entries.filter(|entry| entry.kind == BackupKind::Vm);
     Ok(entries.filter(|entry| !entry.missing && entry.salvaged_from.is_none()).map(|entry| entry.backup).collect())
@@ -79,7 +79,7 @@ fn unscoped(context: &Context) -> Context {
 }
 
 /// A salvaged backup is restored only if the user has chosen it `by_id`.
-pub async fn list_restorable(
+pub(crate) async fn list_restorable(
     context: &Context,
     vm: Option<String>,
     repository: Option<String>,
@@ -93,13 +93,13 @@ pub async fn list_restorable(
 }
 
 /// The backups of all VMs, templates and disks, whatever --project is.
-pub async fn list_all(context: &Context, repository: Option<String>) -> Result<Vec<LedgerEntryView>, Failure> {
+pub(crate) async fn list_all(context: &Context, repository: Option<String>) -> Result<Vec<LedgerEntryView>, Failure> {
     let (entries, failure) = read_all(&unscoped(context), repository, &LedgerQuery::default()).await?;
     failure.map_or(Ok(entries.items), Err)
 }
 
 /// The backups of templates and disks. --project applies only with `in_project`.
-pub async fn list_of_objects(
+pub(crate) async fn list_of_objects(
     context: &Context,
     name: Option<String>,
     repository: Option<String>,
@@ -137,7 +137,7 @@ async fn show_entry(context: &Context, repository: &str, prefix: &str, not_found
     output::done(context.format, &Item { applied_seq: entries.applied_seq, item }, text.trim_end())
 }
 
-pub async fn show(context: &Context, repository: &str, backup: &str) -> Result<(), Failure> {
+pub(crate) async fn show(context: &Context, repository: &str, backup: &str) -> Result<(), Failure> {
     let path = ["v1", "repositories", repository, "backups", backup];
     let details = match context.client.get::<Item<BackupDetails>>(&path, &()).await {
         Err(error) if error.is_not_found() => return show_entry(context, repository, backup, error).await,
@@ -159,7 +159,7 @@ pub async fn show(context: &Context, repository: &str, backup: &str) -> Result<(
     output::done(context.format, &Item { applied_seq: details.applied_seq, item }, text.trim_end())
 }
 
-pub async fn preview(context: &Context, schedule: &str, keep: Option<BackupRetention>) -> Result<(), Failure> {
+pub(crate) async fn preview(context: &Context, schedule: &str, keep: Option<BackupRetention>) -> Result<(), Failure> {
     let query = keep.map_or_else(RetentionQuery::default, |it| RetentionQuery {
         last: Some(it.last),
         daily: Some(it.daily),
@@ -176,7 +176,7 @@ pub async fn preview(context: &Context, schedule: &str, keep: Option<BackupReten
 }
 
 /// Returns the new backup that has the readable data of `damaged`.
-pub async fn salvage(context: &Context, damaged: &BackupView) -> Result<BackupView, Failure> {
+pub(crate) async fn salvage(context: &Context, damaged: &BackupView) -> Result<BackupView, Failure> {
     let (context, query) = (&unscoped(context), LedgerQuery { vm: Some(damaged.vm_id.clone()), removed: None });
     let before = read(context, &damaged.repository, &query).await?.items;
     let path = ["v1", "repositories", &damaged.repository, "backups", &damaged.id, "salvage"];

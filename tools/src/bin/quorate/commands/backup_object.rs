@@ -19,11 +19,11 @@ use crate::output;
 
 const CHOOSE_ONE: &str = "choose one from `quorate backup list` with `backup restore --backup`";
 
-pub async fn status(context: &Context) -> Result<Vec<ObjectBackupStatus>, Failure> {
+pub(crate) async fn status(context: &Context) -> Result<Vec<ObjectBackupStatus>, Failure> {
     Ok(context.client.get::<List<ObjectBackupStatus>>(&["v1", "backup-objects"], &()).await?.items)
 }
 
-pub async fn create(
+pub(crate) async fn create(
     context: &Context,
     kind: BackupKind,
     name: &str,
@@ -33,7 +33,7 @@ pub async fn create(
     Ok(context.client.post(&["v1", collection, name, "backups"], &BackupCreate { repository, full: false }).await?)
 }
 
-pub async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failure> {
+pub(crate) async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failure> {
     if args.overwrite || args.live || args.keep_tpm || args.cluster.is_some() || !args.network.is_empty() {
         let why = "--overwrite, --live, --keep-tpm, --cluster and --network apply only to VMs";
         return Err(Failure::Usage(why.to_owned()));
@@ -71,7 +71,7 @@ pub async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), F
 }
 
 /// The object that has the name now, even if it is lost. The name of a template alone means its newest version.
-pub async fn find(context: &Context, kind: BackupKind, name: &str) -> Result<Option<BackupObject>, Failure> {
+pub(crate) async fn find(context: &Context, kind: BackupKind, name: &str) -> Result<Option<BackupObject>, Failure> {
     if kind == BackupKind::Disk {
         match context.client.get::<Item<DiskView>>(&["v1", "disks", name], &()).await {
             Err(error) if error.is_not_found() => {}
@@ -130,13 +130,13 @@ fn kind_of(object: BackupObject) -> BackupKind {
     if matches!(object, BackupObject::Disk(_)) { BackupKind::Disk } else { BackupKind::Template }
 }
 
-pub fn describe(status: &ObjectBackupStatus) -> String {
+pub(crate) fn describe(status: &ObjectBackupStatus) -> String {
     format!("{} {}", kind_of(status.object).noun(), status.name)
 }
 
 /// `entries` are the backups of all templates and disks. An object without one is only a warning, because schedules for
 /// selected VMs make none.
-pub async fn restore_lost(
+pub(crate) async fn restore_lost(
     context: &Context,
     lost: BackupObject,
     what: &str,

@@ -20,7 +20,7 @@ use crate::exit::Failure;
 use crate::output;
 use crate::wait::{PollResult, spinner, until_ended};
 
-pub async fn back_up(context: &Context) -> Result<(), Failure> {
+pub(crate) async fn back_up(context: &Context) -> Result<(), Failure> {
     let path = ["v1", "site", "backup"];
     let response: WriteResponse = context.client.post(&path, &EmptyBody {}).await?;
     let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
@@ -42,7 +42,7 @@ pub async fn back_up(context: &Context) -> Result<(), Failure> {
     Err(Failure::OperationFailed(why))
 }
 
-pub async fn resume(context: &Context) -> Result<(), Failure> {
+pub(crate) async fn resume(context: &Context) -> Result<(), Failure> {
     let response = context.client.post(&["v1", "site", "resume"], &EmptyBody {}).await?;
     let status: Item<BackupStatus> = context.client.get(&["v1", "backup-status"], &()).await?;
     if let count @ 1.. = status.item.vms.iter().filter(|vm| vm.has_lost_disks).count() {
@@ -54,7 +54,7 @@ pub async fn resume(context: &Context) -> Result<(), Failure> {
 
 /// A VM that fails does not keep the others from being restored. Templates and other disks come first, because the
 /// restore of a VM ejects the ISO images that are still lost.
-pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<(), Failure> {
+pub(crate) async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<(), Failure> {
     let (mut named, mut objects) = (Vec::new(), Vec::new());
     for vm in &args.selection.vms {
         let Item::<VmView> { item, .. } = context.client.get(&["v1", "vms", vm], &()).await?;

@@ -34,7 +34,7 @@ struct Summary {
     comment: Option<String>,
 }
 
-pub async fn run(context: &Context, args: CaptureArgs) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, args: CaptureArgs) -> Result<(), Failure> {
     let path = args.write.as_deref().filter(|path| *path != Path::new("-"));
     if path.is_none() && io::stdout().is_terminal() {
         let why = "a capture is binary; add `--write FILE.pcapng`, or pipe it to `tcpdump -nr -`";

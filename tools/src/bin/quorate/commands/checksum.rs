@@ -5,12 +5,12 @@ use ring::digest;
 
 use crate::args::Checksum;
 
-pub fn hex(context: digest::Context) -> String {
+pub(crate) fn hex(context: digest::Context) -> String {
     HEXLOWER.encode(context.finish().as_ref())
 }
 
 /// Compares the result of [`hex`] with `--checksum`.
-pub fn verify(expected: &Checksum, found: &str) -> Result<(), String> {
+pub(crate) fn verify(expected: &Checksum, found: &str) -> Result<(), String> {
     let Checksum { name, hex, .. } = expected;
     let mismatch = || {
         format!(

@@ -16,7 +16,7 @@ use crate::exit::Failure;
 use crate::output;
 
 /// The id of a cluster, for requests that take no name.
-pub async fn resolve(context: &Context, typed: &str) -> Result<ClusterId, Failure> {
+pub(crate) async fn resolve(context: &Context, typed: &str) -> Result<ClusterId, Failure> {
     if let Ok(id) = typed.parse() {
         return Ok(ClusterId(id));
     }
@@ -28,7 +28,7 @@ pub async fn resolve(context: &Context, typed: &str) -> Result<ClusterId, Failur
     })
 }
 
-pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         ClusterCommand::Show { name } => super::listed::show::<ClusterView>(context, &name).await,
@@ -64,7 +64,7 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failu
     }
 }
 
-pub async fn quota(context: &Context, command: QuotaCommand) -> Result<(), Failure> {
+pub(crate) async fn quota(context: &Context, command: QuotaCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         QuotaCommand::Show { cluster } => super::listed::show::<QuotaView>(context, &cluster).await,

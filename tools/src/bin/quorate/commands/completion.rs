@@ -45,7 +45,7 @@ end
 complete -c quorate -f -a '(__quorate_complete)'
 "#;
 
-pub fn print_script(shell: Shell) -> Result<(), Failure> {
+pub(crate) fn print_script(shell: Shell) -> Result<(), Failure> {
     match shell {
         Shell::Bash => output::print(BASH),
         Shell::Zsh => output::print(ZSH),
@@ -59,7 +59,7 @@ pub fn print_script(shell: Shell) -> Result<(), Failure> {
 }
 
 /// Prints the completions of the last of `words`. A site that cannot be read offers no names.
-pub async fn complete(words: &[OsString]) -> Result<(), Failure> {
+pub(crate) async fn complete(words: &[OsString]) -> Result<(), Failure> {
     let mut before: Vec<OsString> = words.iter().map(|word| expand_word(&word.to_string_lossy())).collect();
     let Some(last) = before.pop() else { return Ok(()) };
     let last = last.to_string_lossy();

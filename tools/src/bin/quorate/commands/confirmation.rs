@@ -8,17 +8,17 @@ use crate::args::{BackupCommand, Command, DiskCommand, RestoreArgs, SnapshotComm
 use crate::exit::Failure;
 
 /// `context` is the saved context that the command goes to, which is easy to forget.
-pub fn prompt(command: &Command, context: Option<&str>) -> Result<(), Failure> {
+pub(crate) fn prompt(command: &Command, context: Option<&str>) -> Result<(), Failure> {
     effect(command).map_or(Ok(()), |effect| confirm(&effect, context))
 }
 
-pub fn confirm(effect: &str, context: Option<&str>) -> Result<(), Failure> {
+pub(crate) fn confirm(effect: &str, context: Option<&str>) -> Result<(), Failure> {
     let place = context.map(|name| format!(", in context {name}")).unwrap_or_default();
     require_yes(&format!("{}{place}? This cannot be undone.", printable(effect)))
 }
 
 /// For an effect that interrupts a service, but destroys no data.
-pub fn confirm_reversible(effect: &str) -> Result<(), Failure> {
+pub(crate) fn confirm_reversible(effect: &str) -> Result<(), Failure> {
     require_yes(&format!("{}?", printable(effect)))
 }
 

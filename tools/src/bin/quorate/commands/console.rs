@@ -26,7 +26,7 @@ enum End {
 }
 
 /// Runs until Ctrl-], guest exit or the end of `--for`. Output continues after piped input ends.
-pub async fn run(context: &Context, vm: &str, for_duration: Option<Duration>) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, vm: &str, for_duration: Option<Duration>) -> Result<(), Failure> {
     let console = context.client.console(vm).await?;
     let terminal = |source: io::Error| Failure::Local(format!("cannot use the terminal: {source}"));
     let mut hangup = signal(SignalKind::hangup()).map_err(terminal)?;

@@ -14,7 +14,7 @@ use crate::output;
 
 /// The shared domain with the most free space in the data center of `cluster`, if the site has several data centers. A
 /// host would choose one of its own, because the disks of a VM are created before its definition names the cluster.
-pub async fn default_storage(context: &Context, cluster: ClusterId) -> Result<Option<String>, Failure> {
+pub(crate) async fn default_storage(context: &Context, cluster: ClusterId) -> Result<Option<String>, Failure> {
     let client = &context.client;
     let data_centers = client.get::<List<DataCenterView>>(&["v1", "data-centers"], &()).await?.items;
     if data_centers.len() <= 1 {
@@ -31,7 +31,7 @@ pub async fn default_storage(context: &Context, cluster: ClusterId) -> Result<Op
     Ok(usable.max_by_key(|it| it.space.map(|space| space.free_bytes)).map(|it| it.name))
 }
 
-pub async fn run(context: &Context, command: DataCenterCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: DataCenterCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
     match command {
         DataCenterCommand::Show { name } => super::listed::show::<DataCenterView>(context, &name).await,

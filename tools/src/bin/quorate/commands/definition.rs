@@ -14,7 +14,7 @@ use crate::exit::Failure;
 use crate::typed::Lenient;
 
 /// Reads a definition from `path`, or from standard input for `-`. `given` is the name to use if the file has none.
-pub fn from_file(path: &Path, given: Option<&str>) -> Result<VmCreate, Failure> {
+pub(crate) fn from_file(path: &Path, given: Option<&str>) -> Result<VmCreate, Failure> {
     let failed = |why: String| Failure::Local(format!("cannot read a definition from {}: {why}", path.display()));
     let text = textfile::read_text_file_or_stdin(path, MAX_BODY_BYTES).map_err(|error| failed(error.to_string()))?;
     definition(&text, given).map_err(failed)
@@ -51,14 +51,14 @@ fn without_value(message: &str) -> String {
 }
 
 /// Reads the files named by the cloud-init options.
-pub fn first_boot_files(args: &FirstBootArgs) -> Result<FirstBootFiles, Failure> {
+pub(crate) fn first_boot_files(args: &FirstBootArgs) -> Result<FirstBootFiles, Failure> {
     let ssh_keys = args.ssh_key.iter().map(|key| ssh_key(key)).collect::<Result<_, _>>()?;
     let user_data = args.user_data.as_deref().map(user_data).transpose()?;
     Ok(FirstBootFiles { ssh_keys, user_data })
 }
 
 /// Text with whitespace is a key, unless a file of that name exists.
-pub fn ssh_key(text: &str) -> Result<String, Failure> {
+pub(crate) fn ssh_key(text: &str) -> Result<String, Failure> {
     let path = Path::new(text);
     if text.trim().contains(char::is_whitespace) && !path.is_file() {
         return Ok(text.to_owned());
@@ -87,7 +87,7 @@ fn user_data(path: &Path) -> Result<String, Failure> {
 }
 
 /// Reads a Windows unattend file. hostd validates the XML and its size.
-pub fn unattend(path: &Path) -> Result<String, Failure> {
+pub(crate) fn unattend(path: &Path) -> Result<String, Failure> {
     let failed = |why: String| Failure::Local(format!("cannot read the unattend file {}: {why}", path.display()));
     let text = textfile::read_text_file(path, MAX_BODY_BYTES).map_err(|error| failed(error.to_string()))?;
     // An empty text would remove the file from the definition.

@@ -12,7 +12,7 @@ use crate::output::name;
 /// Adds the MAC addresses, serial numbers and slots that `change` omits for devices that keep their IDs, because guests
 /// identify devices by them. `stored_paths` are the paths of the disks in `change`, in the form that `before` has.
 /// Returns the definition after the change.
-pub fn keep_identity(before: &VmSpec, change: &mut VmSpecBody, stored_paths: Vec<String>) -> VmSpec {
+pub(crate) fn keep_identity(before: &VmSpec, change: &mut VmSpecBody, stored_paths: Vec<String>) -> VmSpec {
     let mut after = VmSpecChange::from(change.clone()).over(before);
     let last_slot = after.machine.slots();
     let cloud_init_slot = after.first_boot.as_ref().map(|_| FirstBoot::SLOT);
@@ -46,7 +46,7 @@ pub fn keep_identity(before: &VmSpec, change: &mut VmSpecBody, stored_paths: Vec
 }
 
 /// Describes the options that are reset or removed with their device, and a changed boot order.
-pub fn losses(vm: &str, before: &VmSpec, after: &VmSpec, is_dry_run: bool) -> Vec<String> {
+pub(crate) fn losses(vm: &str, before: &VmSpec, after: &VmSpec, is_dry_run: bool) -> Vec<String> {
     let mut notes = Vec::new();
     let mut compare = |device: String, mut old: Vec<String>, new: Option<Vec<String>>| {
         old.retain(|option| new.iter().flatten().all(|other| option_name(other) != option_name(option)));

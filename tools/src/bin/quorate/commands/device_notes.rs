@@ -14,7 +14,7 @@ use crate::exit::Failure;
 use crate::output;
 
 /// Prints the warnings about the devices in `spec` if the request succeeded, or adds a hint to its rejection.
-pub async fn annotate(
+pub(crate) async fn annotate(
     context: &Context,
     spec: &VmSpecBody,
     mut result: Result<WriteResponse, Failure>,
@@ -87,7 +87,7 @@ async fn warn_of_missing_bridges(context: &Context, nics: &[Nic]) {
 }
 
 /// Describes the devices and media of `before` that the lists in `change` omit.
-pub async fn detached(context: &Context, before: &VmSpec, change: &VmSpecBody) -> Vec<String> {
+pub(crate) async fn detached(context: &Context, before: &VmSpec, change: &VmSpecBody) -> Vec<String> {
     let mut detached = Vec::new();
     if let Some(disks) = &change.disks {
         let kept = stored_paths(context, disks.iter().map(|disk| &disk.path)).await;
@@ -111,7 +111,7 @@ pub async fn detached(context: &Context, before: &VmSpec, change: &VmSpecBody) -
 }
 
 /// The paths as a VM definition stores them: normalized, and with the IDs of managed disks.
-pub async fn stored_paths(context: &Context, typed: impl Iterator<Item = &String>) -> Vec<String> {
+pub(crate) async fn stored_paths(context: &Context, typed: impl Iterator<Item = &String>) -> Vec<String> {
     let mut paths = Vec::new();
     for path in typed {
         if let Some(name) = path.strip_prefix(DISK_PREFIX)

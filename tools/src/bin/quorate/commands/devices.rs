@@ -13,7 +13,7 @@ use crate::exit::Failure;
 use crate::output;
 use crate::wait::PollResult;
 
-pub async fn plug(context: &Context, vm: &str, plug: PlugBody) -> Result<(), Failure> {
+pub(crate) async fn plug(context: &Context, vm: &str, plug: PlugBody) -> Result<(), Failure> {
     let ids: Vec<String> =
         plug.disks.iter().map(|disk| disk.id.clone()).chain(plug.nics.iter().map(|nic| nic.id.clone())).collect();
     let added = VmSpecBody { disks: Some(plug.disks.clone()), nics: Some(plug.nics.clone()), ..VmSpecBody::default() };
@@ -29,7 +29,7 @@ pub async fn plug(context: &Context, vm: &str, plug: PlugBody) -> Result<(), Fai
     output::done(context.format, &response, &format!("added {names} to VM {vm} (seq {})", response.seq))
 }
 
-pub async fn unplug(context: &Context, vm: &str, devices: Vec<String>) -> Result<(), Failure> {
+pub(crate) async fn unplug(context: &Context, vm: &str, devices: Vec<String>) -> Result<(), Failure> {
     let patch = VmPatch { unplug: devices.clone(), ..VmPatch::default() };
     // If the VM cannot be read, the write reports why.
     let before = context.client.vm(vm, None).await.map(|shown| shown.item.spec);
@@ -54,13 +54,13 @@ pub async fn unplug(context: &Context, vm: &str, devices: Vec<String>) -> Result
     output::done(context.format, &response, &format!("removed {names} from VM {vm} (seq {})", response.seq))
 }
 
-pub async fn link(context: &Context, vm: &str, nic: &str, state: &str) -> Result<(), Failure> {
+pub(crate) async fn link(context: &Context, vm: &str, nic: &str, state: &str) -> Result<(), Failure> {
     let path = ["v1", "vms", vm, "nics", nic, "link"];
     let response: WriteResponse = context.client.put(&path, &NicLink { up: state == "up" }).await?;
     output::done(context.format, &response, &format!("link of NIC {nic} of VM {vm} set {state} (seq {})", response.seq))
 }
 
-pub async fn memory(context: &Context, vm: &str, mib: u64) -> Result<(), Failure> {
+pub(crate) async fn memory(context: &Context, vm: &str, mib: u64) -> Result<(), Failure> {
     let response = context.client.vm_memory(vm, mib).await?;
     output::done(
         context.format,

@@ -13,7 +13,7 @@ use crate::output;
 
 const NONE: &str = "none";
 
-pub async fn run(context: &Context, command: DhcpCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: DhcpCommand) -> Result<(), Failure> {
     let (DhcpCommand::Show { network } | DhcpCommand::Set { network, .. }) = &command;
     let path = ["v1", "networks", network, "dhcp"];
     if matches!(&command, DhcpCommand::Set { options, .. } if *options == DhcpArgs::default()) {

@@ -21,7 +21,7 @@ use crate::args::{DiskCommand, NewSize};
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         DiskCommand::List => {
@@ -142,18 +142,18 @@ async fn stays_raw(context: &Context, image: &ImageFile, new: &DiskCreate) -> Re
     Ok(true)
 }
 
-pub async fn show(context: &Context, disk: &str) -> Result<Item<DiskView>, Failure> {
+pub(crate) async fn show(context: &Context, disk: &str) -> Result<Item<DiskView>, Failure> {
     Ok(context.client.get(&["v1", "disks", disk], &()).await?)
 }
 
-pub async fn find(context: &Context, disk: &str) -> Result<Option<DiskView>, Failure> {
+pub(crate) async fn find(context: &Context, disk: &str) -> Result<Option<DiskView>, Failure> {
     match show(context, disk).await {
         Err(Failure::Client(error)) if error.is_not_found() => Ok(None),
         shown => shown.map(|shown| Some(shown.item)),
     }
 }
 
-pub async fn create(context: &Context, body: &DiskCreate) -> Result<WriteResponse, Failure> {
+pub(crate) async fn create(context: &Context, body: &DiskCreate) -> Result<WriteResponse, Failure> {
     let mut created = context.client.post(&["v1", "disks"], body).await;
     if let Err(ClientError::Problem(problem)) = &mut created
         && problem.status == 403

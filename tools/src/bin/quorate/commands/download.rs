@@ -152,7 +152,7 @@ impl<'a> Source<'a> {
 }
 
 /// Returns the bytes that were fetched. A run that fails leaves no new file, and an existing one as it was.
-pub async fn into(context: &Context, disk: &str, query: &ContentQuery, path: &Path) -> Result<u64, Failure> {
+pub(crate) async fn into(context: &Context, disk: &str, query: &ContentQuery, path: &Path) -> Result<u64, Failure> {
     let failed = |why: io::Error| Failure::Local(format!("cannot write {}: {why}", path.display()));
     // First, so that an interrupted update is finished even when the site is down.
     let backup = match query.since {

@@ -23,7 +23,7 @@ use crate::wait::{PollResult, spinner, until_ended};
 /// The cleanup waits for a host that does not respond, but the result should not.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub async fn run(context: &Context, args: DrillArgs) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, args: DrillArgs) -> Result<(), Failure> {
     let (client, vm) = (&context.client, args.vm.as_str());
     if args.cancel {
         let response = client.post(&["v1", "drills", vm, "cancel"], &EmptyBody {}).await?;

@@ -20,7 +20,7 @@ use crate::args::{EventsArgs, EventsCommand, Format};
 use crate::exit::Failure;
 use crate::output::{self, EventLines, Names};
 
-pub async fn run(context: &Context, mut args: EventsArgs) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, mut args: EventsArgs) -> Result<(), Failure> {
     match &args.command {
         Some(EventsCommand::Export { file }) => return export(context, file).await,
         Some(EventsCommand::Verify { file }) => return verify(context, file),
@@ -166,7 +166,7 @@ impl Chain {
 }
 
 /// Prints the result of `--dry-run`.
-pub async fn print_dry_run(context: &Context, response: &WriteResponse) -> Result<(), Failure> {
+pub(crate) async fn print_dry_run(context: &Context, response: &WriteResponse) -> Result<(), Failure> {
     let events = response.events.as_deref().unwrap_or_default();
     if context.format != Format::Table {
         return output::done(context.format, response, "");

@@ -20,7 +20,7 @@ use crate::output;
 
 const SNAPSHOT_PREFIX: &str = "export-";
 
-pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
     let failed = |why: io::Error| Failure::Local(format!("cannot export to {}: {why}", path.display()));
     if path.exists() {
         return Err(failed(io::Error::other("the file already exists; delete it, or choose another name")));

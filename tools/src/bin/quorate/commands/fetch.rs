@@ -24,12 +24,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const REDIRECTS_MAX: usize = 10;
 const TEXT_MAX_BYTES: usize = 4 << 20;
 
-pub fn is_url(source: &Path) -> bool {
+pub(crate) fn is_url(source: &Path) -> bool {
     source.to_string_lossy().contains("://") && !source.exists()
 }
 
 /// Returns the URL without credentials and query, for messages and the default name, and the verified file.
-pub async fn fetch(context: &Context, source: &Path, expected: Option<&Checksum>) -> Result<(PathBuf, File), Failure> {
+pub(crate) async fn fetch(
+    context: &Context,
+    source: &Path,
+    expected: Option<&Checksum>,
+) -> Result<(PathBuf, File), Failure> {
     // A URL that does not parse is not printed, because its password cannot be removed.
     let invalid = |why: String| Failure::Local(format!("cannot download the image: {why}"));
     let url = Url::parse(&source.to_string_lossy()).map_err(|why| invalid(format!("its URL is invalid: {why}")))?;
@@ -79,7 +83,7 @@ async fn download(context: &Context, url: Url, expected: Option<&Checksum>) -> R
 }
 
 /// Downloads a small file. Nothing verifies it, so https is never redirected to http.
-pub async fn text(url: &Url) -> Result<String, String> {
+pub(crate) async fn text(url: &Url) -> Result<String, String> {
     let (mut response, mut bytes) = (get(url, url.scheme() == "https").await?, Vec::new());
     check_status(&response)?;
     while let Some(chunk) = response.chunk().await.map_err(cause)? {

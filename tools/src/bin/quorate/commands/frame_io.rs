@@ -20,7 +20,11 @@ use crate::exit::Failure;
 const QUEUE_LENGTH: usize = 4;
 
 /// The frames of `range` of an image that starts at `base` in `file`, a batch for each read. Holes are not read.
-pub fn read(file: Arc<File>, base: u64, range: Range<u64>) -> impl Iterator<Item = io::Result<Vec<Frame>>> + Send {
+pub(crate) fn read(
+    file: Arc<File>,
+    base: u64,
+    range: Range<u64>,
+) -> impl Iterator<Item = io::Result<Vec<Frame>>> + Send {
     let (pool, Range { start: mut at, end }) = (BufferPool::default(), range);
     let (block, mut data_end) = (ZERO_BLOCK_BYTES as u64, 0);
     std::iter::from_fn(move || {
@@ -45,20 +49,22 @@ pub fn read(file: Arc<File>, base: u64, range: Range<u64>) -> impl Iterator<Item
 }
 
 /// Runs `batches` ahead of the consumer, and ends when either does.
-pub fn prefetch(mut batches: impl Iterator<Item = Vec<Bytes>> + Send + 'static) -> impl Stream<Item = Bytes> + Send {
+pub(crate) fn prefetch(
+    mut batches: impl Iterator<Item = Vec<Bytes>> + Send + 'static,
+) -> impl Stream<Item = Bytes> + Send {
     let (sender, mut receiver) = mpsc::channel(QUEUE_LENGTH);
     std::thread::spawn(move || batches.try_for_each(|batch| sender.blocking_send(batch)).is_ok());
     futures::stream::poll_fn(move |context| receiver.poll_recv(context)).flat_map(futures::stream::iter)
 }
 
 /// Writes the data of frames into a file that is all holes, past the page cache where possible. The caller syncs.
-pub struct Writer {
+pub(crate) struct Writer {
     queue: mpsc::Sender<(u64, Bytes)>,
     thread: JoinHandle<io::Result<()>>,
 }
 
 impl Writer {
-    pub fn start(file: &File) -> io::Result<Writer> {
+    pub(crate) fn start(file: &File) -> io::Result<Writer> {
         let (buffered, path) = (file.try_clone()?, format!("/proc/self/fd/{}", file.as_raw_fd()));
         let direct = File::options().write(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path).ok();
         let (queue, mut receiver) = mpsc::channel::<(u64, Bytes)>(QUEUE_LENGTH);
@@ -77,11 +83,11 @@ impl Writer {
     }
 
     /// After a failure, [`Writer::finish`] has the cause.
-    pub async fn write(&self, offset: u64, data: Bytes) -> Result<(), Failure> {
+    pub(crate) async fn write(&self, offset: u64, data: Bytes) -> Result<(), Failure> {
         self.queue.send((offset, data)).await.map_err(|_| Failure::Local("cannot write the download".to_owned()))
     }
 
-    pub fn finish(self) -> io::Result<()> {
+    pub(crate) fn finish(self) -> io::Result<()> {
         drop(self.queue);
         self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }

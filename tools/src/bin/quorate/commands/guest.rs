@@ -22,7 +22,7 @@ use crate::{output, password};
 /// Longer than the timeouts of hostd, whose errors name the cause.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(TRIM_WAIT_S + 30);
 
-pub async fn run(context: &Context, command: GuestCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: GuestCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
     match command {
         GuestCommand::Show { vm } => output::show(format, &client.guest_agent(&vm).await?),

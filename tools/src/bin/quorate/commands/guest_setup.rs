@@ -10,7 +10,7 @@ use crate::args::GuestSetupArgs;
 use crate::exit::Failure;
 use crate::password;
 
-pub fn apply(args: &GuestSetupArgs, spec: &mut VmSpecBody) -> Result<(), Failure> {
+pub(crate) fn apply(args: &GuestSetupArgs, spec: &mut VmSpecBody) -> Result<(), Failure> {
     let files = [&args.password_file, &args.product_key_file, &args.domain_password_file];
     if files.iter().filter(|path| path.as_ref().is_some_and(|path| path.as_os_str() == "-")).count() > 1 {
         return Err(Failure::Usage("only one option can read standard input; use files for the others".to_owned()));

@@ -34,7 +34,7 @@ async fn show(context: &Context, name: &str) -> Result<(), Failure> {
     alarms.iter().try_for_each(|alarm| output::print(&format!("ALARM: {alarm}\n")))
 }
 
-pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: HostCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         HostCommand::List { search } => {
@@ -204,7 +204,12 @@ async fn finish_transition(
     output::done(context.format, &response, &format!("host {host} is {status} (seq {})", response.seq))
 }
 
-pub async fn wait_for(context: &Context, host: &str, min_seq: Option<Seq>, status: HostStatus) -> Result<(), Failure> {
+pub(crate) async fn wait_for(
+    context: &Context,
+    host: &str,
+    min_seq: Option<Seq>,
+    status: HostStatus,
+) -> Result<(), Failure> {
     let client = &context.client;
     let poll = || async move {
         let view = client.host(host, min_seq).await?.item;

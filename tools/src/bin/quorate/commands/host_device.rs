@@ -9,12 +9,12 @@ use crate::args::{DeviceMappingCommand, full_pci_address};
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn list(context: &Context, host: &str) -> Result<(), Failure> {
+pub(crate) async fn list(context: &Context, host: &str) -> Result<(), Failure> {
     let devices: Item<HostDevicesView> = context.client.get(&["v1", "hosts", host, "devices"], &()).await?;
     output::show(context.format, &devices)
 }
 
-pub async fn set_vfs(context: &Context, host: &str, address: &str, count: u16) -> Result<(), Failure> {
+pub(crate) async fn set_vfs(context: &Context, host: &str, address: &str, count: u16) -> Result<(), Failure> {
     let body = VfCountBody { address: full_pci_address(address), count };
     let response = context.client.put(&["v1", "hosts", host, "vfs"], &body).await?;
     confirm(context, &response, &format!("number of VFs of {address} on host {host} set to {count}"))?;
@@ -22,7 +22,7 @@ pub async fn set_vfs(context: &Context, host: &str, address: &str, count: u16) -
     Ok(())
 }
 
-pub async fn mapping(context: &Context, command: DeviceMappingCommand) -> Result<(), Failure> {
+pub(crate) async fn mapping(context: &Context, command: DeviceMappingCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         DeviceMappingCommand::List => {

@@ -26,7 +26,7 @@ use crate::wait::{self, PollResult};
 /// For the switches to the new configuration and back, besides the trial's timeout.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(300);
 
-pub async fn run(context: &Context, command: HostNetworkCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: HostNetworkCommand) -> Result<(), Failure> {
     match command {
         HostNetworkCommand::Show { host } => {
             let Item { applied_seq, item: details } = show(context, &host, None).await?;
@@ -269,7 +269,7 @@ async fn outcome(context: &Context, host: &str, order: Seq, timeout: Duration) -
     wait::until(context.format, Some(timeout), &format!("the network of host {host}"), poll).await
 }
 
-pub async fn role(context: &Context, command: NetworkRoleCommand) -> Result<(), Failure> {
+pub(crate) async fn role(context: &Context, command: NetworkRoleCommand) -> Result<(), Failure> {
     let client = &context.client;
     let list = async |min_seq| {
         client

@@ -3,16 +3,16 @@
 use statemachine::storage::ImageFormat;
 
 /// The size of a VHD's footer, which a dynamic one repeats at its start.
-pub const VHD_FOOTER_BYTES: u64 = 512;
+pub(crate) const VHD_FOOTER_BYTES: u64 = 512;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Decompressor {
+pub(crate) struct Decompressor {
     pub program: &'static str,
     pub package: distro::Package,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Container {
+pub(crate) enum Container {
     /// A format that hosts convert.
     Image(ImageFormat),
     Compressed(Decompressor),
@@ -35,7 +35,7 @@ const COMPRESSIONS: [(&[u8], Decompressor); 7] = [
 
 /// Detects the format from `start`, the first MiB of the file, and `end`, its last 512 bytes. An error includes the
 /// next step.
-pub fn detect(start: &[u8], end: &[u8]) -> Result<Container, &'static str> {
+pub(crate) fn detect(start: &[u8], end: &[u8]) -> Result<Container, &'static str> {
     let has = |at: usize, magic: &[u8]| start.get(at..).is_some_and(|rest| rest.starts_with(magic));
     if let Some((_, decompressor)) = COMPRESSIONS.iter().find(|(magic, _)| has(0, magic)) {
         return Ok(Container::Compressed(*decompressor));
@@ -112,6 +112,6 @@ fn has_tar_checksum(start: &[u8]) -> bool {
 }
 
 /// The number of internal snapshots of a qcow2 image, which a conversion drops.
-pub fn internal_snapshots(qcow2_start: &[u8]) -> u32 {
+pub(crate) fn internal_snapshots(qcow2_start: &[u8]) -> u32 {
     qcow2_start.get(60..).and_then(<[u8]>::first_chunk).map_or(0, |count| u32::from_be_bytes(*count))
 }

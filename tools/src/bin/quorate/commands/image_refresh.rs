@@ -13,7 +13,7 @@ use super::{Context, fetch};
 use crate::args::Checksum;
 use crate::exit::Failure;
 
-pub async fn run(context: &Context, directory: &Path) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, directory: &Path) -> Result<(), Failure> {
     let unusable = |why: std::io::Error| Failure::Local(format!("cannot use {}: {why}", directory.display()));
     let order = std::fs::read(directory.join(ImageFetchOrder::FILE)).map_err(unusable)?;
     let order = serde_json::from_slice(&order).map_err(|why| unusable(why.into()))?;

@@ -18,7 +18,7 @@ use crate::{output, password};
 
 const COLLECTION: &str = "image-sources";
 
-pub async fn run(context: &Context, command: ImageSourceCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: ImageSourceCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         ImageSourceCommand::List => {

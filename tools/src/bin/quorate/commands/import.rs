@@ -53,7 +53,7 @@ async fn list_device_mappings(context: &Context) -> Result<Vec<DeviceMappingView
     }
 }
 
-pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     let directory = args.file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let to_networks = args.network.iter().map(|(old, new)| (old.clone(), format!("{}{new}", vmdef::NETWORK_PREFIX)));
     let mappings = args.bridge.iter().cloned().chain(to_networks).collect();

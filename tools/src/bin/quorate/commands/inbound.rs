@@ -26,7 +26,7 @@ const PROBE_NOTE: &str =
     "the guest's host first probes for the address; `quorate network floating list` shows if another machine has it";
 const API_ADDRESS: [&str; 3] = ["v1", "site", "address"];
 
-pub async fn forward(context: &Context, command: ForwardCommand) -> Result<(), Failure> {
+pub(crate) async fn forward(context: &Context, command: ForwardCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         ForwardCommand::List => {
@@ -48,7 +48,7 @@ pub async fn forward(context: &Context, command: ForwardCommand) -> Result<(), F
     }
 }
 
-pub async fn floating(context: &Context, command: FloatingCommand) -> Result<(), Failure> {
+pub(crate) async fn floating(context: &Context, command: FloatingCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         FloatingCommand::List => super::owners::list(context, &floating_ips(context, None).await?).await,
@@ -101,7 +101,7 @@ async fn range(context: &Context, command: FloatingRangeCommand) -> Result<(), F
     }
 }
 
-pub async fn api_address(context: &Context, command: SiteAddressCommand) -> Result<(), Failure> {
+pub(crate) async fn api_address(context: &Context, command: SiteAddressCommand) -> Result<(), Failure> {
     let client = &context.client;
     let read = async |min_seq| {
         client.get::<Item<Option<ApiAddressView>>>(&API_ADDRESS, &ReadQuery { min_seq, ..ReadQuery::default() }).await
@@ -143,7 +143,7 @@ fn progress(api: Option<ApiAddressView>) -> PollResult<ApiAddressView> {
 }
 
 /// The ways into a VM from outside, as notes for `vm show`. A user without a role on the site gets none.
-pub async fn notes_for(context: &Context, vm: VmId) -> Vec<String> {
+pub(crate) async fn notes_for(context: &Context, vm: VmId) -> Vec<String> {
     let forwards = context.client.get::<List<PortForwardView>>(&FORWARDS, &()).await.map(|list| list.items);
     let forwards = forwards.unwrap_or_default();
     let forwards = output::forward_ranges(&forwards).into_iter().filter(|(_, it)| it.vm == vm).map(|(ports, it)| {

@@ -16,7 +16,7 @@ async fn list(context: &Context) -> Result<List<InstanceTypeView>, Failure> {
 }
 
 /// Fills in the sizes that the options do not give. A built-in type needs no request.
-pub async fn apply(context: &Context, machine: &mut MachineArgs) -> Result<(), Failure> {
+pub(crate) async fn apply(context: &Context, machine: &mut MachineArgs) -> Result<(), Failure> {
     let Some(typed) = machine.instance_type.take() else { return Ok(()) };
     let name = names::normal(&typed.to_lowercase());
     let size = match InstanceType::built_in().find(|(built_in, _)| *built_in == name) {
@@ -31,7 +31,7 @@ pub async fn apply(context: &Context, machine: &mut MachineArgs) -> Result<(), F
     Ok(())
 }
 
-pub async fn run(context: &Context, command: InstanceTypeCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: InstanceTypeCommand) -> Result<(), Failure> {
     let client = &context.client;
     let body = |args: &InstanceTypeArgs| InstanceTypeBody {
         description: args.description.clone(),

@@ -19,7 +19,7 @@ use crate::exit::Failure;
 use crate::output;
 use crate::wait::{PollResult, spinner, until_ended};
 
-pub async fn run(context: &Context, command: JobCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: JobCommand) -> Result<(), Failure> {
     match command {
         JobCommand::Show { job } => show(context, &job).await,
         JobCommand::List { all } => {
@@ -47,11 +47,11 @@ async fn show(context: &Context, job: &str) -> Result<(), Failure> {
     listed::show_item(context, item?)
 }
 
-pub async fn cancel(context: &Context, job: u64) -> Result<WriteResponse, Failure> {
+pub(crate) async fn cancel(context: &Context, job: u64) -> Result<WriteResponse, Failure> {
     Ok(context.client.post(&["v1", "jobs", &job.to_string(), "cancel"], &EmptyBody {}).await?)
 }
 
-pub fn bar(context: &Context, what: String, bytes: u64) -> ProgressBar {
+pub(crate) fn bar(context: &Context, what: String, bytes: u64) -> ProgressBar {
     output::progress(context.format, ProgressBar::new(bytes).with_message(what).with_style(bar_style()))
 }
 
@@ -61,7 +61,7 @@ pub(super) fn bar_style() -> ProgressStyle {
 }
 
 /// The fields that storage jobs and backup tasks have in common.
-pub struct JobSummary {
+pub(crate) struct JobSummary {
     pub title: String,
     pub status: JobStatus,
     pub progress: Progress,
@@ -85,7 +85,7 @@ pub(super) async fn read_queued<T: DeserializeOwned>(
 }
 
 /// Polls the job or backup task at `path` until it ends. A spinner stands in for the bar while the size is unknown.
-pub async fn follow_path<T: DeserializeOwned>(
+pub(crate) async fn follow_path<T: DeserializeOwned>(
     context: &Context,
     path: &[&str],
     min_seq: Option<Seq>,
@@ -127,7 +127,7 @@ fn summarize_job(job: &JobView) -> JobSummary {
 }
 
 /// Waits for the job queued by the write at `seq`. A write that changed nothing has no job.
-pub async fn wait(context: &Context, seq: Seq) -> Result<(), Failure> {
+pub(crate) async fn wait(context: &Context, seq: Seq) -> Result<(), Failure> {
     let (id, has_existed) = (seq.to_string(), Cell::new(false));
     let summarize = |job: &JobView| {
         has_existed.set(true);
@@ -177,7 +177,7 @@ pub(super) async fn find(context: &Context, seq: Seq) -> Result<Option<JobView>,
 }
 
 /// Completes a command that queued a job: waits unless `--no-wait` is given, then prints the result.
-pub async fn finish(context: &Context, response: &WriteResponse, done: &str) -> Result<(), Failure> {
+pub(crate) async fn finish(context: &Context, response: &WriteResponse, done: &str) -> Result<(), Failure> {
     if context.waiting.no_wait {
         return output::done(
             context.format,
@@ -190,7 +190,7 @@ pub async fn finish(context: &Context, response: &WriteResponse, done: &str) -> 
 }
 
 /// Prints the confirmation of a completed write, with its seq.
-pub fn confirm(context: &Context, response: &WriteResponse, done: &str) -> Result<(), Failure> {
+pub(crate) fn confirm(context: &Context, response: &WriteResponse, done: &str) -> Result<(), Failure> {
     output::done(context.format, response, &format!("{done} (seq {})", response.seq))
 }
 

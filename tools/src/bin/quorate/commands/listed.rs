@@ -21,7 +21,7 @@ use super::Context;
 use crate::exit::Failure;
 use crate::output::{self, Tabular};
 
-pub trait ListedObject: Serialize + DeserializeOwned {
+pub(crate) trait ListedObject: Serialize + DeserializeOwned {
     const NOUN: &'static str;
     const COMMAND: &'static str;
     /// The list is `/v1/COLLECTION`.
@@ -78,7 +78,7 @@ listed! {
 }
 
 /// A name in another case matches only if nothing matches exactly.
-pub async fn find<T: ListedObject>(context: &Context, name: &str) -> Result<Item<T>, Failure> {
+pub(crate) async fn find<T: ListedObject>(context: &Context, name: &str) -> Result<Item<T>, Failure> {
     let List::<T> { applied_seq, items } = context.client.get(&["v1", T::COLLECTION], &()).await?;
     let (exact, lowercase) = (names::normal(name), names::normal(&name.to_lowercase()));
     let ranked = items.into_iter().filter_map(|item| {
@@ -90,7 +90,7 @@ pub async fn find<T: ListedObject>(context: &Context, name: &str) -> Result<Item
     ranked.max_by_key(|(rank, _)| *rank).map(|(_, item)| Item { applied_seq, item }).ok_or_else(missing)
 }
 
-pub async fn show<T: ListedObject>(context: &Context, name: &str) -> Result<(), Failure>
+pub(crate) async fn show<T: ListedObject>(context: &Context, name: &str) -> Result<(), Failure>
 where
     List<T>: Tabular,
 {
@@ -98,7 +98,7 @@ where
 }
 
 /// Prints the object's row of the list as `name: value` lines.
-pub fn show_item<T: Serialize>(context: &Context, Item { applied_seq, item }: Item<T>) -> Result<(), Failure>
+pub(crate) fn show_item<T: Serialize>(context: &Context, Item { applied_seq, item }: Item<T>) -> Result<(), Failure>
 where
     List<T>: Tabular,
 {
@@ -108,7 +108,7 @@ where
 }
 
 /// For objects whose route creates or replaces, so that `create` does not overwrite one.
-pub async fn check_unused<T: ListedObject>(context: &Context, name: &str) -> Result<(), Failure> {
+pub(crate) async fn check_unused<T: ListedObject>(context: &Context, name: &str) -> Result<(), Failure> {
     match find::<T>(context, name).await {
         Ok(_) => Err(Failure::OperationFailed(format!(
             "{} {name} already exists; choose another name, or change it with `quorate {} set`",

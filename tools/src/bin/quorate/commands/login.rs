@@ -27,7 +27,7 @@ pub(super) const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Replaces the connection options with those of a saved context, and returns its name. `--server` and `--socket` take
 /// precedence over the current context, but conflict with `--context`, so that no command reaches the wrong site.
-pub fn apply_context(cli: &mut Cli, matches: &ArgMatches) -> Result<Option<String>, Failure> {
+pub(crate) fn apply_context(cli: &mut Cli, matches: &ArgMatches) -> Result<Option<String>, Failure> {
     let is_option = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
     let has_socket = matches.value_source("socket").is_some_and(|source| source != ValueSource::DefaultValue);
     let is_explicit = has_socket || !cli.connection.server.is_empty();
@@ -65,7 +65,7 @@ pub(super) fn is_for_this_host(command: &Command) -> bool {
         )
 }
 
-pub async fn login(format: Format, connection: Connection, args: &LoginArgs) -> Result<(), Failure> {
+pub(crate) async fn login(format: Format, connection: Connection, args: &LoginArgs) -> Result<(), Failure> {
     let (contexts, LoginArgs { name, user, credentials }) = (Contexts::required()?, args);
     contexts.check_name(name)?;
     let Some(ca_file) = connection.ca_file().filter(|_| !connection.server.is_empty()) else {
@@ -124,7 +124,7 @@ async fn by_password(client: &Client, user: &str, args: &CredentialArgs) -> Resu
 }
 
 /// An API token stays valid, because other machines may use it too.
-pub async fn logout(context: &Context, name: Option<&str>) -> Result<(), Failure> {
+pub(crate) async fn logout(context: &Context, name: Option<&str>) -> Result<(), Failure> {
     let why = "not logged in: `logout` acts on a context of `quorate login`; see `quorate context list`";
     let name = name.ok_or_else(|| Failure::Usage(why.to_owned()))?;
     let outcome = match context.client.session().await {
@@ -183,7 +183,7 @@ impl Show for ContextList {
     }
 }
 
-pub fn context(format: Format, command: &ContextCommand) -> Result<(), Failure> {
+pub(crate) fn context(format: Format, command: &ContextCommand) -> Result<(), Failure> {
     let contexts = Contexts::required()?;
     match command {
         ContextCommand::List => return output::show(format, &ContextList::of(&contexts)?),

@@ -28,11 +28,11 @@ pub(super) async fn for_table<T>(context: &Context, lookup: impl Future<Output =
     tokio::time::timeout(TIMEOUT, lookup).await.ok().flatten()
 }
 
-pub async fn host_names(context: &Context) -> BTreeMap<HostId, String> {
+pub(crate) async fn host_names(context: &Context) -> BTreeMap<HostId, String> {
     hosts(context).await.into_iter().map(|host| (host.id, host.name)).collect()
 }
 
-pub async fn hosts(context: &Context) -> Vec<hostd_api::host::HostView> {
+pub(crate) async fn hosts(context: &Context) -> Vec<hostd_api::host::HostView> {
     let hosts = for_table(context, async { context.client.hosts().await.ok() }).await;
     hosts.map(|hosts| hosts.items).unwrap_or_default()
 }
@@ -40,13 +40,13 @@ pub async fn hosts(context: &Context) -> Vec<hostd_api::host::HostView> {
 /// What only a running or suspended guest has.
 #[derive(Default, serde::Deserialize)]
 #[serde(default)]
-pub struct GuestResources {
+pub(crate) struct GuestResources {
     /// By device ID.
     pub booked_devices: BTreeMap<String, BookedDeviceView>,
     pub hotplug_limit: Option<HotplugLimit>,
 }
 
-pub async fn guest_resources(context: &Context, vm: &Item<VmView>) -> GuestResources {
+pub(crate) async fn guest_resources(context: &Context, vm: &Item<VmView>) -> GuestResources {
     if vm.item.host_name.is_none() && vm.item.suspension.is_none() {
         return GuestResources::default();
     }
@@ -56,7 +56,7 @@ pub async fn guest_resources(context: &Context, vm: &Item<VmView>) -> GuestResou
 }
 
 /// The device mapping of each profile of the network whose NICs are VFs.
-pub async fn vf_mappings(context: &Context, network: &str) -> BTreeMap<String, String> {
+pub(crate) async fn vf_mappings(context: &Context, network: &str) -> BTreeMap<String, String> {
     let read = async { context.client.get::<List<DeviceMappingView>>(&["v1", "device-mappings"], &()).await.ok() };
     let mappings = for_table(context, read).await.map(|list| list.items).unwrap_or_default();
     let mut by_profile = BTreeMap::new();
@@ -68,7 +68,7 @@ pub async fn vf_mappings(context: &Context, network: &str) -> BTreeMap<String, S
 }
 
 /// The time of the batch `seq`.
-pub async fn time_of(context: &Context, seq: Seq) -> Option<Timestamp> {
+pub(crate) async fn time_of(context: &Context, seq: Seq) -> Option<Timestamp> {
     let after_seq = Some(Seq(seq.0.saturating_sub(1)));
     let query = EventsQuery { after_seq, follow: Some(false), ..EventsQuery::default() };
     for_table(context, async {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 /// Whether a connection to 127.0.0.1:`port` comes from a process of the same user.
-pub fn is_own(from: SocketAddr, port: u16) -> bool {
+pub(crate) fn is_own(from: SocketAddr, port: u16) -> bool {
     let connections = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
     let user = user_of(&connections, from.port(), port);
     user == Some(rustix::process::geteuid().as_raw())

@@ -12,7 +12,7 @@ use crate::{output, password};
 
 const PATH: [&str; 2] = ["v1", "luns"];
 
-pub async fn run(context: &Context, command: LunCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: LunCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
     let (response, name, outcome): (WriteResponse, _, _) = match command {
         LunCommand::List => return output::show(format, &client.get::<List<LunView>>(&PATH, &()).await?),

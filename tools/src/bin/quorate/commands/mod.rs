@@ -114,7 +114,7 @@ use crate::exit::Failure;
 use crate::syntax::{self, WaitOptions};
 
 /// State shared by all commands.
-pub struct Context {
+pub(crate) struct Context {
     pub client: Client,
     pub format: Format,
     /// Whether the client uses the Unix socket, so that paths on its host can be checked directly.
@@ -131,7 +131,7 @@ pub struct Context {
     pub waiting: WaitOptions,
 }
 
-pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
+pub(crate) async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
     if let Command::Completion { shell } = cli.command {
         return completion::print_script(shell);
     }

@@ -25,7 +25,7 @@ const DEFAULT_USER: &str = "quorate";
 /// The files in `~/.ssh` whose private keys `ssh` tries by default.
 const DEFAULT_KEYS: [&str; 3] = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"];
 
-pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
     let (name, response, outcome, needs_check): (_, WriteResponse, _, _) = match command {
         NetworkCommand::List => {
@@ -136,16 +136,16 @@ fn patch(args: NetworkArgs) -> Result<NetworkPatch, Failure> {
     Ok(patch)
 }
 
-pub async fn list(context: &Context) -> Result<List<NetworkView>, ClientError> {
+pub(crate) async fn list(context: &Context) -> Result<List<NetworkView>, ClientError> {
     context.client.get(&PATH, &()).await
 }
 
-pub async fn show(context: &Context, name: &str) -> Result<Item<NetworkDetails>, ClientError> {
+pub(crate) async fn show(context: &Context, name: &str) -> Result<Item<NetworkDetails>, ClientError> {
     context.client.get(&["v1", "networks", name], &()).await
 }
 
 /// Creates the network `default` on a new site. The site exists in any case, so a failure is only a warning.
-pub async fn create_default(context: &Context, site: &Membership) {
+pub(crate) async fn create_default(context: &Context, site: &Membership) {
     let create = async {
         let host = context.client.host(&site.host.to_string(), None).await?.item;
         // Such a site is a trial on a machine that has other uses, and whose routing must not change unasked.
@@ -166,7 +166,7 @@ pub async fn create_default(context: &Context, site: &Membership) {
 }
 
 /// The networks that a new VM can have. A user who may not list them may not create a VM either.
-pub async fn for_new_vm(context: &Context) -> Result<Vec<NetworkView>, ClientError> {
+pub(crate) async fn for_new_vm(context: &Context) -> Result<Vec<NetworkView>, ClientError> {
     match list(context).await {
         Err(ClientError::Problem(problem)) if problem.status == 403 => Ok(Vec::new()),
         listed => Ok(listed?.items),
@@ -174,7 +174,7 @@ pub async fn for_new_vm(context: &Context) -> Result<Vec<NetworkView>, ClientErr
 }
 
 /// Gives a new VM a NIC on the network `default`, if the site has that network.
-pub async fn add_default_nic(context: &Context, body: &mut VmCreate) -> Result<(), Failure> {
+pub(crate) async fn add_default_nic(context: &Context, body: &mut VmCreate) -> Result<(), Failure> {
     if for_new_vm(context).await?.iter().any(|network| network.name == Network::DEFAULT) {
         body.spec.nics = Some(vec![Nic::on_network("net0", Network::DEFAULT)]);
     }
@@ -182,7 +182,7 @@ pub async fn add_default_nic(context: &Context, body: &mut VmCreate) -> Result<(
 }
 
 /// Whether `quorate vm ssh` could reach the new VM.
-pub async fn has_overlay_nic(context: &Context, body: &VmCreate) -> Result<bool, ClientError> {
+pub(crate) async fn has_overlay_nic(context: &Context, body: &VmCreate) -> Result<bool, ClientError> {
     let nics = body.spec.nics.as_deref().unwrap_or_default();
     let is_used =
         |network: &NetworkView| network.overlay().is_some() && nics.iter().any(|it| it.network == network.name);
@@ -191,7 +191,7 @@ pub async fn has_overlay_nic(context: &Context, body: &VmCreate) -> Result<bool,
 
 /// A cloud image configures neither its NIC nor SSH without a cloud-init disk. Adds one unless the VM has its own
 /// settings, and returns a note that describes it.
-pub fn add_default_cloud_init(body: &mut VmCreate) -> Result<Option<String>, Failure> {
+pub(crate) fn add_default_cloud_init(body: &mut VmCreate) -> Result<Option<String>, Failure> {
     if body.spec.first_boot.is_some() || body.spec.sysprep.is_some() || body.spec.os == Some(OsKind::Windows) {
         return Ok(None);
     }

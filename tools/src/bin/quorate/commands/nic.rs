@@ -12,7 +12,7 @@ use crate::args::NicArgs;
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn change(context: &Context, args: NicArgs) -> Result<(), Failure> {
+pub(crate) async fn change(context: &Context, args: NicArgs) -> Result<(), Failure> {
     let (vm, nic) = (&args.vm, &args.nic);
     let path = |part| ["v1", "vms", vm, "nics", nic, part];
     if args.network.is_none() && args.addresses.is_none() {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 
 /// Finds the first wanted member. All headers are read, so that a truncated archive fails before anything is created.
-pub fn find_member(
+pub(crate) fn find_member(
     ova: impl Read + Seek,
     bytes: u64,
     is_wanted: impl Fn(&Path) -> bool,
@@ -35,7 +35,7 @@ pub fn find_member(
 }
 
 /// The algorithms and checksums of `name`. VMware writes `SHA256(NAME)= HEX`, and VirtualBox `SHA1 (NAME) = HEX`.
-pub fn checksums<'a>(manifest: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+pub(crate) fn checksums<'a>(manifest: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
     manifest.lines().filter_map(move |line| {
         let (algorithm, rest) = line.split_once('(')?;
         let (file, checksum) = rest.rsplit_once(')')?;

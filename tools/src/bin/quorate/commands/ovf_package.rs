@@ -46,7 +46,7 @@ fn first_block(path: &Path) -> Vec<u8> {
     block
 }
 
-pub fn is_ova(path: &Path) -> bool {
+pub(crate) fn is_ova(path: &Path) -> bool {
     has_extension(path, "ova") || first_block(path).get(257..262) == Some(b"ustar")
 }
 
@@ -60,7 +60,7 @@ fn is_attributes(path: &Path) -> bool {
 }
 
 /// The content of a definition file, or of the first .ovf in an OVA.
-pub fn definition(path: &Path) -> Result<Vec<u8>, String> {
+pub(crate) fn definition(path: &Path) -> Result<Vec<u8>, String> {
     if let Ok(Container::Compressed(decompressor)) = image_format::detect(&first_block(path), &[]) {
         let program = decompressor.program;
         return Err(format!(
@@ -85,7 +85,7 @@ pub fn definition(path: &Path) -> Result<Vec<u8>, String> {
 
 /// The disk that the envelope declares, verified against the package's manifest if it has one. A `chunked` disk is
 /// stored as `NAME.000000000`, `NAME.000000001` and so on.
-pub fn image(
+pub(crate) fn image(
     context: &Context,
     envelope: &Path,
     declared: &DeclaredDisk<'_>,
@@ -131,7 +131,7 @@ pub fn image(
 }
 
 /// For a package of `vm export`, whose envelope holds the VM's whole definition.
-pub fn verify_envelope(context: &Context, package: &Path) -> Result<(), String> {
+pub(crate) fn verify_envelope(context: &Context, package: &Path) -> Result<(), String> {
     const NAME: &str = "vm.ovf";
     let member = match is_ova(package) {
         true => in_archive(package, |path| path.ends_with(NAME)),

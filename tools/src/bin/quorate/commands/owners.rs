@@ -14,7 +14,7 @@ use crate::exit::Failure;
 use crate::output::{self, Show};
 
 /// An object that a project can own.
-pub trait Ownable: Clone {
+pub(crate) trait Ownable: Clone {
     const KIND: ProjectObjectKind;
 
     /// The `id` of the object in its project's `objects`.
@@ -69,7 +69,7 @@ pub(super) async fn project_of<T: Ownable>(context: &Context, object: &T) -> Opt
 }
 
 /// The table of `list` must have its rows in the order of the items.
-pub async fn list<T: Ownable>(context: &Context, list: &List<T>) -> Result<(), Failure>
+pub(crate) async fn list<T: Ownable>(context: &Context, list: &List<T>) -> Result<(), Failure>
 where
     List<T>: Show,
 {
@@ -84,7 +84,7 @@ where
     output::print(&output::with_project_column(&list.table(), list.items.iter().map(|item| owners.get(&item.key()))))
 }
 
-pub async fn show<T: Ownable>(context: &Context, details: &impl Show, object: &T) -> Result<(), Failure> {
+pub(crate) async fn show<T: Ownable>(context: &Context, details: &impl Show, object: &T) -> Result<(), Failure> {
     match project_of(context, object).await {
         Some(project) => output::print(&output::with_project_field(&details.table(), &project)),
         None => output::show(context.format, details),

@@ -15,7 +15,7 @@ use crate::args::{MacPoolCommand, ProfileCommand};
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn check(context: &Context, name: &str, lists_paths: bool) -> Result<(), Failure> {
+pub(crate) async fn check(context: &Context, name: &str, lists_paths: bool) -> Result<(), Failure> {
     let shown = output::NetworkCheckTable { details: run_check(context, name).await?, lists_paths };
     output::show(context.format, &shown)?;
     let NetworkCheck { hosts, paths, .. } = shown.details;
@@ -38,7 +38,7 @@ pub async fn check(context: &Context, name: &str, lists_paths: bool) -> Result<(
 }
 
 /// The change is committed, so a failed check does not fail the command.
-pub async fn warn_of_problems(context: &Context, name: &str) {
+pub(crate) async fn warn_of_problems(context: &Context, name: &str) {
     match run_check(context, name).await {
         Ok(check) if check.hosts.iter().all(|host| host.problem.is_none()) => {
             output::advise(context.format, &format!("network {name} is ready on all hosts"));
@@ -59,7 +59,7 @@ async fn run_check(context: &Context, name: &str) -> Result<NetworkCheck, Client
     context.client.post(&["v1", "networks", name, "check"], &EmptyBody {}).await
 }
 
-pub async fn adopt(context: &Context, bridge: String, name: Option<String>) -> Result<(), Failure> {
+pub(crate) async fn adopt(context: &Context, bridge: String, name: Option<String>) -> Result<(), Failure> {
     let name = name.unwrap_or_else(|| bridge.to_lowercase().replace(['_', '.'], "-"));
     let body = BridgeAdopt { bridge };
     let before = network::show(context, &name).await.map_or(0, |shown| shown.item.nics.len());
@@ -79,7 +79,7 @@ pub async fn adopt(context: &Context, bridge: String, name: Option<String>) -> R
     Ok(())
 }
 
-pub async fn profile(context: &Context, command: ProfileCommand) -> Result<(), Failure> {
+pub(crate) async fn profile(context: &Context, command: ProfileCommand) -> Result<(), Failure> {
     let (network, name, response, outcome): (_, _, WriteResponse, _) = match command {
         ProfileCommand::Set { network, name, vf_mapping: Some(mapping), .. } => {
             let path = ["v1", "networks", &network, "profiles", &name, "vf-mapping"];
@@ -103,7 +103,7 @@ pub async fn profile(context: &Context, command: ProfileCommand) -> Result<(), F
     )
 }
 
-pub async fn mac_pool(context: &Context, command: MacPoolCommand) -> Result<(), Failure> {
+pub(crate) async fn mac_pool(context: &Context, command: MacPoolCommand) -> Result<(), Failure> {
     let pools: Result<List<MacPoolView>, _> = context.client.get(&["v1", "mac-pools"], &()).await;
     let (cluster, ranges, outcome) = match command {
         MacPoolCommand::List => return output::show(context.format, &pools?),

@@ -18,11 +18,11 @@ use crate::output::HostFenceDevice;
 use crate::wait::{self, PollResult};
 use crate::{output, password};
 
-pub async fn fencing(context: &Context, command: FencingCommand) -> Result<(), Failure> {
+pub(crate) async fn fencing(context: &Context, command: FencingCommand) -> Result<(), Failure> {
     set_armed(context, matches!(command, FencingCommand::Arm)).await
 }
 
-pub async fn device(context: &Context, command: FenceDeviceCommand) -> Result<(), Failure> {
+pub(crate) async fn device(context: &Context, command: FenceDeviceCommand) -> Result<(), Failure> {
     match command {
         FenceDeviceCommand::List { host } => {
             output::show(context.format, &list_devices(context, host.as_deref()).await?)
@@ -137,7 +137,7 @@ async fn test(context: &Context, host: &str) -> Result<(), Failure> {
 }
 
 /// `quorate host power`.
-pub async fn power(context: &Context, host: &str, action: PowerAction) -> Result<(), Failure> {
+pub(crate) async fn power(context: &Context, host: &str, action: PowerAction) -> Result<(), Failure> {
     let client = &context.client;
     let response = client.host_power(host, &PowerRequest { action }).await?;
     let state = match action {

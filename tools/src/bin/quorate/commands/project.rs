@@ -14,7 +14,7 @@ use crate::output;
 
 const PATH: [&str; 2] = ["v1", "projects"];
 
-pub async fn run(context: &Context, command: ProjectCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: ProjectCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
     match command {
         ProjectCommand::List => output::show(*format, &list(client).await?),
@@ -62,12 +62,12 @@ fn assignment(mut objects: Vec<ProjectObjectName>) -> ProjectAssign {
     ProjectAssign { kind, name, with: objects }
 }
 
-pub async fn list(client: &Client) -> Result<List<ProjectView>, Failure> {
+pub(crate) async fn list(client: &Client) -> Result<List<ProjectView>, Failure> {
     Ok(client.get(&PATH, &()).await?)
 }
 
 /// Clears `QUORATE_PROJECT` for a command that no project applies to, and rejects the option there.
-pub fn check_option(cli: &mut Cli, matches: &ArgMatches) -> Result<(), Failure> {
+pub(crate) fn check_option(cli: &mut Cli, matches: &ArgMatches) -> Result<(), Failure> {
     let is_unscoped = login::is_for_this_host(&cli.command)
         || matches!(
             cli.command,
@@ -81,7 +81,7 @@ pub fn check_option(cli: &mut Cli, matches: &ArgMatches) -> Result<(), Failure> 
 }
 
 /// Reads the project of `--project`.
-pub async fn selected(client: &Client, name: Option<&str>) -> Result<Option<ProjectView>, Failure> {
+pub(crate) async fn selected(client: &Client, name: Option<&str>) -> Result<Option<ProjectView>, Failure> {
     let Some(name) = name else { return Ok(None) };
     Ok(Some(client.get::<Item<ProjectView>>(&["v1", "projects", name], &()).await?.item))
 }

@@ -21,13 +21,13 @@ use crate::args::OriginArgs;
 use crate::exit::Failure;
 
 /// A disk to create for the VM.
-pub struct NewDisk {
+pub(crate) struct NewDisk {
     pub body: DiskCreate,
     pub file: Option<ImageFile>,
 }
 
 /// With `is_cloud_image`, a VM that boots from an uploaded or copied disk image gets the default cloud-init settings.
-pub async fn create(
+pub(crate) async fn create(
     context: &Context,
     mut body: VmCreate,
     origin: OriginArgs,
@@ -204,7 +204,7 @@ async fn ensure_iso(
 }
 
 /// `disks` are for the first disks of the definition. `variables` are saved UEFI variables, with the TPM's state.
-pub async fn with_disks(
+pub(crate) async fn with_disks(
     context: &Context,
     mut body: VmCreate,
     disks: Vec<NewDisk>,

@@ -30,7 +30,7 @@ impl Show for RecoveryPreview {
     }
 }
 
-pub async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bool) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bool) -> Result<(), Failure> {
     let failed = |error: recover::RecoverError| Failure::Local(in_full(&error));
     if !data_dir.is_dir() {
         let path = data_dir.display();

@@ -48,7 +48,7 @@ enum ReportFormat {
 }
 
 /// `words` is the end of the command line. clap leaves it unparsed, because its `-o` also accepts `csv`.
-pub async fn run(words: &[OsString]) -> Result<(), Failure> {
+pub(crate) async fn run(words: &[OsString]) -> Result<(), Failure> {
     let (connection_options, report_options) = split_options(words);
     let mut line: Vec<OsString> = std::env::args_os().collect();
     line.truncate(line.len() - words.len());

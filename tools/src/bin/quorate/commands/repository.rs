@@ -22,11 +22,11 @@ use crate::{output, password};
 
 const FILE_MAX_BYTES: usize = 32 << 10;
 
-pub async fn list(context: &Context) -> Result<List<RepositoryView>, Failure> {
+pub(crate) async fn list(context: &Context) -> Result<List<RepositoryView>, Failure> {
     Ok(context.client.get(&["v1", "repositories"], &()).await?)
 }
 
-pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         RepositoryCommand::Show { name } => listed::show::<RepositoryView>(context, &name).await,
@@ -82,7 +82,7 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
     }
 }
 
-pub async fn list_settings(context: &Context) -> Result<List<RepositorySettingsView>, Failure> {
+pub(crate) async fn list_settings(context: &Context) -> Result<List<RepositorySettingsView>, Failure> {
     Ok(context.client.get(&["v1", "repository-settings"], &()).await?)
 }
 
@@ -148,7 +148,7 @@ async fn warn_if_append_only(context: &Context, name: &str) -> bool {
 }
 
 /// Returns a request without a name and a key.
-pub fn read_location(args: LocationArgs) -> Result<RepositoryAddRequest, Failure> {
+pub(crate) fn read_location(args: LocationArgs) -> Result<RepositoryAddRequest, Failure> {
     let LocationArgs { directory, nfs, nfs_version, s3, credentials, region, s3_ca_file, proxy } = args;
     let ca = s3_ca_file.map(|path| read_text("CA certificate", &path)).transpose()?;
     let s3 = s3.zip(read_credentials(credentials)?).map(|(url, credentials)| S3Body { url, region, credentials, ca });
@@ -197,7 +197,7 @@ fn read_text(what: &str, path: &Path) -> Result<String, Failure> {
         .map_err(|error| Failure::Local(format!("cannot read the {what} from {}: {error}", path.display())))
 }
 
-pub fn read_or_prompt_key(file: Option<&Path>) -> Result<SecretText, Failure> {
+pub(crate) fn read_or_prompt_key(file: Option<&Path>) -> Result<SecretText, Failure> {
     let Some(path) = file else {
         return password::prompt_secret("Recovery key", "the prompt for the key needs a terminal; use --key-file");
     };

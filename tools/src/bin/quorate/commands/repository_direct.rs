@@ -26,14 +26,14 @@ const WORKER_IDLE_TIMEOUT: Duration = Duration::from_secs(900);
 const LOCK_DAYS_MIN: u32 = 7;
 
 /// A location as the user has entered it.
-pub struct DirectLocation {
+pub(crate) struct DirectLocation {
     pub location: RepositoryLocation,
     pub secret_access_key: Option<String>,
     pub proxy: Option<String>,
 }
 
 impl DirectLocation {
-    pub fn read(args: LocationArgs) -> Result<DirectLocation, Failure> {
+    pub(crate) fn read(args: LocationArgs) -> Result<DirectLocation, Failure> {
         let invalid = |problem: Problem| Failure::Local(problem.sentence());
         let RepositoryAddRequest { directory, nfs, s3, proxy, .. } = repository::read_location(args)?;
         let secret = s3.as_ref().map(|s3| &s3.credentials.secret_access_key);
@@ -48,7 +48,7 @@ impl DirectLocation {
         })
     }
 
-    pub fn access(&self, key: &str) -> Access {
+    pub(crate) fn access(&self, key: &str) -> Access {
         let location = storage::repository_location(&self.location, self.secret_access_key.clone());
         let settings = RepositorySettings { proxy: self.proxy.clone(), ..RepositorySettings::default() };
         Access {
@@ -59,11 +59,11 @@ impl DirectLocation {
     }
 }
 
-pub fn read_key(file: Option<&std::path::Path>) -> Result<String, Failure> {
+pub(crate) fn read_key(file: Option<&std::path::Path>) -> Result<String, Failure> {
     repository_input::recovery_key(&repository::read_or_prompt_key(file)?).map_err(|it| Failure::Local(it.sentence()))
 }
 
-pub fn call(access: &Access, operation: Operation, on_progress: &dyn Fn(Progress)) -> Result<Response, String> {
+pub(crate) fn call(access: &Access, operation: Operation, on_progress: &dyn Fn(Progress)) -> Result<Response, String> {
     let on_progress = &|progress| {
         on_progress(progress);
         Ok(())
@@ -72,14 +72,14 @@ pub fn call(access: &Access, operation: Operation, on_progress: &dyn Fn(Progress
     backup_worker::run(&Request { access: access.clone(), operation }, &supervisor).map_err(|error| error.to_string())
 }
 
-pub fn handles(command: &Command) -> bool {
+pub(crate) fn handles(command: &Command) -> bool {
     matches!(
         command,
         Command::Backup(BackupCommand::Repository(RepositoryCommand::Maintain(_) | RepositoryCommand::Undelete { .. }))
     )
 }
 
-pub fn run(format: Format, command: Command, is_dry_run: bool) -> Result<(), Failure> {
+pub(crate) fn run(format: Format, command: Command, is_dry_run: bool) -> Result<(), Failure> {
     match command {
         Command::Backup(BackupCommand::Repository(RepositoryCommand::Maintain(args))) if !is_dry_run => {
             maintain(format, *args)

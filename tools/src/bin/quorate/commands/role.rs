@@ -18,7 +18,7 @@ use crate::output;
 
 const ASSIGNMENTS: [&str; 2] = ["v1", "role-assignments"];
 
-pub async fn run(context: &Context, command: RoleCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: RoleCommand) -> Result<(), Failure> {
     match command {
         RoleCommand::List { all: true, .. } => output::show(context.format, &assignments(context).await?),
         RoleCommand::List { object, .. } => list(context, scope_of(context, object)).await,

@@ -18,7 +18,7 @@ use crate::output;
 pub(super) const OLD_RULES: &str = "its guests keep their old rules";
 const PATH: [&str; 2] = ["v1", "security-groups"];
 
-pub async fn run(context: &Context, command: SecurityGroupCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: SecurityGroupCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
     let affects_guests = matches!(
         command,
@@ -106,7 +106,7 @@ async fn change_rules(context: &Context, group: &str, patch: FilterRulesPatch) -
     Ok(context.client.patch(&path_of(group), &SecurityGroupPatch { allow, revoke }).await?)
 }
 
-pub async fn change_nic(context: &Context, args: NicArgs) -> Result<(), Failure> {
+pub(crate) async fn change_nic(context: &Context, args: NicArgs) -> Result<(), Failure> {
     let NicArgs { vm, nic, groups, rate_in, rate_out, mirror, .. } = args;
     let patch = NicPatch { security_groups: groups, rate_in_kbps: rate_in, rate_out_kbps: rate_out, mirror };
     if patch == NicPatch::default() {
@@ -126,7 +126,7 @@ pub async fn change_nic(context: &Context, args: NicArgs) -> Result<(), Failure>
     output::done(context.format, &response, &format!("NIC {nic} of VM {vm} updated (seq {})", response.seq))
 }
 
-pub async fn explain(context: &Context, args: ExplainArgs) -> Result<(), Failure> {
+pub(crate) async fn explain(context: &Context, args: ExplainArgs) -> Result<(), Failure> {
     let ExplainArgs { source: from, destination: (to, port), protocol } = args;
     let query = ExplainQuery { from, to, protocol, port };
     let explanation: Item<TrafficExplanation> = context.client.get(&["v1", "network-explanation"], &query).await?;

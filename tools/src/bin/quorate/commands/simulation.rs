@@ -7,7 +7,7 @@ use crate::args::SimulateCommand;
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn run(context: &Context, command: SimulateCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: SimulateCommand) -> Result<(), Failure> {
     let scenario = match command {
         SimulateCommand::HostFailure { hosts } => Scenario::HostLoss(hosts),
         SimulateCommand::Maintenance { host } => Scenario::Maintenance(host),

@@ -24,7 +24,7 @@ use crate::wait::{self, PollResult};
 const TOKEN_INPUT_MAX_BYTES: usize = 4096;
 const FAILOVER_PATH: [&str; 3] = ["v1", "site", "failover"];
 
-pub async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         SiteCommand::Certificate(command) => super::site_certificate::run(context, command).await,
@@ -124,7 +124,7 @@ async fn upgraded(context: &Context, response: WriteResponse) -> Result<(), Fail
     output::done(context.format, &response, &format!("{hosts} upgraded, at version {versions} (seq {})", response.seq))
 }
 
-pub async fn init(context: &Context, args: InitArgs) -> Result<(), Failure> {
+pub(crate) async fn init(context: &Context, args: InitArgs) -> Result<(), Failure> {
     // hostd applies the same rule, but only after this machine has been configured.
     statemachine::names::host(&args.name)
         .map_err(|why| Failure::Local(format!("the site name {:?} is invalid: {why}", args.name)))?;
@@ -136,7 +136,7 @@ pub async fn init(context: &Context, args: InitArgs) -> Result<(), Failure> {
     show_membership(context, &membership).await
 }
 
-pub async fn join(context: &Context, args: JoinArgs) -> Result<(), Failure> {
+pub(crate) async fn join(context: &Context, args: JoinArgs) -> Result<(), Failure> {
     let token = match args.token.as_str() {
         "-" => from_stdin()?,
         token => token.to_owned(),
@@ -160,7 +160,7 @@ async fn show_membership(context: &Context, membership: &Membership) -> Result<(
     output::show(context.format, membership)
 }
 
-pub async fn status(context: &Context) -> Result<(), Failure> {
+pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
     let status = context.client.status().await?;
     let hosts = if status.member.is_some() { super::lookup::hosts(context).await } else { Vec::new() };
     let host_names = hosts.iter().map(|host| (host.id, host.name.clone())).collect();
@@ -174,7 +174,7 @@ pub async fn status(context: &Context) -> Result<(), Failure> {
     output::show(context.format, &output::StatusDetails { status, host_names, powered_off, failover })
 }
 
-pub async fn leave(context: &Context) -> Result<(), Failure> {
+pub(crate) async fn leave(context: &Context) -> Result<(), Failure> {
     let response = context.client.leave().await?;
     let sentence = match response.seq.0 {
         0 => "this host abandoned its incomplete join; if the site still lists it, run `quorate host maintenance` and \

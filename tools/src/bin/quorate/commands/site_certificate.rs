@@ -17,7 +17,7 @@ use crate::output::{self, Show, Table};
 const PATH: &[&str] = &["v1", "site", "certificate"];
 const FILE_MAX_BYTES: usize = 1 << 20;
 
-pub async fn run(context: &Context, command: SiteCertificateCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: SiteCertificateCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
     match command {
         SiteCertificateCommand::Show => {

@@ -36,7 +36,7 @@ impl From<siteimport::Error> for Failure {
     }
 }
 
-pub async fn run(context: &Context, SiteImportCommand::Ovirt(args): SiteImportCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, SiteImportCommand::Ovirt(args): SiteImportCommand) -> Result<(), Failure> {
     let source = Engine::name_of(&args.url).map_err(|error| Failure::Usage(error.to_string()))?;
     check_options(context, &args)?;
     let target = Target::connect(&context.client).await?;

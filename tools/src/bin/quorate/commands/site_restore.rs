@@ -50,7 +50,7 @@ fn caused_by(error: impl std::error::Error + 'static) -> Failure {
     failed(in_full(&error))
 }
 
-pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Result<(), Failure> {
+pub(crate) async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Result<(), Failure> {
     // The files in the staging directory are not encrypted.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let target = args.all_other_hosts_are_off.then(|| lock_empty_host(&args.config)).transpose()?;

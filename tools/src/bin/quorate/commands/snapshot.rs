@@ -11,7 +11,7 @@ use crate::args::{RestoreArgs, SnapshotCommand};
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
     match command {
         SnapshotCommand::List { vm } => {
             output::show(context.format, &output::SnapshotList::from(list(context, &vm).await?))
@@ -81,15 +81,15 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
     }
 }
 
-pub async fn list(context: &Context, vm: &str) -> Result<Item<VmSnapshots>, Failure> {
+pub(crate) async fn list(context: &Context, vm: &str) -> Result<Item<VmSnapshots>, Failure> {
     Ok(context.client.get(&["v1", "vms", vm, "snapshots"], &()).await?)
 }
 
-pub async fn create(context: &Context, vm: &str, body: &SnapshotCreate) -> Result<WriteResponse, Failure> {
+pub(crate) async fn create(context: &Context, vm: &str, body: &SnapshotCreate) -> Result<WriteResponse, Failure> {
     Ok(context.client.post(&["v1", "vms", vm, "snapshots"], body).await?)
 }
 
-pub async fn delete(context: &Context, vm: &str, snapshot: &str) -> Result<WriteResponse, Failure> {
+pub(crate) async fn delete(context: &Context, vm: &str, snapshot: &str) -> Result<WriteResponse, Failure> {
     Ok(context.client.delete(&["v1", "vms", vm, "snapshots", snapshot]).await?)
 }
 

@@ -16,7 +16,7 @@ use crate::exit::Failure;
 use crate::{output, terminal};
 
 /// Joins standard input and output to a port of the guest, until the guest closes the connection.
-pub async fn connect(context: &Context, vm: &str, port: u16) -> Result<(), Failure> {
+pub(crate) async fn connect(context: &Context, vm: &str, port: u16) -> Result<(), Failure> {
     let (mut from_guest, mut to_guest) = tokio::io::split(context.client.port(vm, port).await?);
     let send = async {
         let mut input = terminal::stdin_channel();
@@ -54,7 +54,7 @@ pub async fn connect(context: &Context, vm: &str, port: u16) -> Result<(), Failu
 }
 
 /// Replaces this process with `ssh`, which runs `vm connect` as its proxy.
-pub async fn run(context: &Context, connection: Connection, args: SshArgs) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, connection: Connection, args: SshArgs) -> Result<(), Failure> {
     let (user, vm) =
         args.destination.rsplit_once('@').map_or((None, &*args.destination), |(user, vm)| (Some(user), vm));
     let vm = context.client.vm(vm, None).await?.item;

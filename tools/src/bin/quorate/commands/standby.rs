@@ -19,7 +19,7 @@ use crate::output::{self, Show};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn run(context: &Context, command: StandbyCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: StandbyCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         StandbyCommand::List => output::show(context.format, &list(context, None).await?),
@@ -138,7 +138,7 @@ async fn rehearsal(context: &Context) -> Result<List<FailoverPrediction>, Failur
 }
 
 /// `quorate simulate site-failure`.
-pub async fn rehearse(context: &Context) -> Result<(), Failure> {
+pub(crate) async fn rehearse(context: &Context) -> Result<(), Failure> {
     let rehearsal = rehearsal(context).await?;
     if rehearsal.items.is_empty() {
         return Err(Failure::NotFound("this site has no standby VMs; run the command on the second site".to_owned()));

@@ -16,7 +16,7 @@ use crate::exit::Failure;
 use crate::output;
 
 /// `quorate vm why`.
-pub async fn why(context: &Context, vm: &str) -> Result<(), Failure> {
+pub(crate) async fn why(context: &Context, vm: &str) -> Result<(), Failure> {
     let why = context.client.why(vm).await?;
     output::show(context.format, &why)?;
     if context.format == Format::Table
@@ -39,7 +39,7 @@ pub async fn why(context: &Context, vm: &str) -> Result<(), Failure> {
 }
 
 /// Why the VM's import keeps it from starting.
-pub async fn import_hold(context: &Context, vm: &Item<VmView>) -> Option<String> {
+pub(crate) async fn import_hold(context: &Context, vm: &Item<VmView>) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct Details {
         import_hold: Option<String>,
@@ -60,7 +60,7 @@ async fn simulate_start(context: &Context, vm: &str) -> Option<String> {
 }
 
 /// Warns if no host can use a path that `typed` has. That is no error, because the file may be copied later.
-pub async fn warn_of_paths(context: &Context, vm: &str, typed: &VmSpecBody) {
+pub(crate) async fn warn_of_paths(context: &Context, vm: &str, typed: &VmSpecBody) {
     let disks = typed.disks.iter().flatten().map(|disk| &disk.path).chain(typed.cdroms.iter().flatten());
     let paths = disks.chain(&typed.kernel).chain(&typed.initrd).chain(&typed.uefi_variables);
     let paths: Vec<_> = paths.filter(|path| path.starts_with('/')).collect();
@@ -73,7 +73,7 @@ pub async fn warn_of_paths(context: &Context, vm: &str, typed: &VmSpecBody) {
 }
 
 /// One line for each unfinished job on the VM or its disks. Jobs that cannot be read are omitted.
-pub async fn describe(context: &Context, vm: &VmView, min_seq: Option<Seq>) -> Vec<String> {
+pub(crate) async fn describe(context: &Context, vm: &VmView, min_seq: Option<Seq>) -> Vec<String> {
     let query = ReadQuery { min_seq, ..ReadQuery::default() };
     // A job of any project can lock the VM.
     let client = context.client.without_project();

@@ -10,7 +10,7 @@ use crate::exit::Failure;
 use crate::output;
 
 /// Runs `action` for one VM after the other, also after a failure. The exit code is that of the first failure.
-pub async fn for_each_vm(
+pub(crate) async fn for_each_vm(
     context: &Context,
     vms: &[String],
     action: impl AsyncFn(&str) -> Result<(), Failure>,

@@ -20,7 +20,7 @@ use crate::exit::Failure;
 use crate::wait::{self, PollResult};
 use crate::{output, password};
 
-pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         StorageCommand::List => {

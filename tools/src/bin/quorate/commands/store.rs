@@ -59,7 +59,7 @@ impl Show for DoneView {
     }
 }
 
-pub fn run(context: &Context, command: &StoreCommand) -> Result<(), Failure> {
+pub(crate) fn run(context: &Context, command: &StoreCommand) -> Result<(), Failure> {
     match command {
         StoreCommand::Check { data_dir } => check(context, &begin(data_dir)?),
         StoreCommand::Adopt { data_dir } => {

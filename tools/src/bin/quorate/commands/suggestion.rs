@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{Context, lookup};
 use crate::exit::Failure;
 
-pub async fn add_to(context: &Context, mut result: Result<(), Failure>) -> Result<(), Failure> {
+pub(crate) async fn add_to(context: &Context, mut result: Result<(), Failure>) -> Result<(), Failure> {
     if let Err(Failure::Client(ClientError::Problem(problem))) = &mut result
         && problem.status == 404
     {

@@ -23,7 +23,7 @@ use crate::output;
 /// The time range of the collected samples.
 const LAST_HOUR_MS: u64 = 3_600_000;
 
-pub async fn run(context: &Context, command: SupportCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: SupportCommand) -> Result<(), Failure> {
     let SupportCommand::Collect { file, events_since } = command;
     collect(context, file, events_since).await
 }

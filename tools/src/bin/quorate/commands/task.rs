@@ -16,7 +16,7 @@ use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
 
-pub async fn run(context: &Context, command: TaskCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: TaskCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         TaskCommand::List { all } => {

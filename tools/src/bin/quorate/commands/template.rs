@@ -13,7 +13,7 @@ use crate::args::{DuplicateArgs, PoolArgs, PoolCommand, TemplateCommand};
 use crate::exit::Failure;
 use crate::output;
 
-pub async fn run(context: &Context, command: TemplateCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: TemplateCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         TemplateCommand::Show { name } => super::listed::show::<TemplateView>(context, &name).await,
@@ -45,11 +45,11 @@ pub async fn run(context: &Context, command: TemplateCommand) -> Result<(), Fail
 }
 
 /// Without a cluster, hostd chooses one.
-pub fn clones_path(cluster: Option<&str>) -> Vec<&str> {
+pub(crate) fn clones_path(cluster: Option<&str>) -> Vec<&str> {
     cluster.map_or_else(|| vec!["v1", "clones"], |cluster| vec!["v1", "clusters", cluster, "clones"])
 }
 
-pub async fn clone(context: &Context, args: DuplicateArgs, cluster: Option<&str>) -> Result<(), Failure> {
+pub(crate) async fn clone(context: &Context, args: DuplicateArgs, cluster: Option<&str>) -> Result<(), Failure> {
     let body = VmClone {
         from: args.original(),
         name: args.name,
@@ -65,7 +65,7 @@ pub async fn clone(context: &Context, args: DuplicateArgs, cluster: Option<&str>
     finish(context, &response, &format!("VM {} created", body.name)).await
 }
 
-pub async fn pool(context: &Context, command: PoolCommand) -> Result<(), Failure> {
+pub(crate) async fn pool(context: &Context, command: PoolCommand) -> Result<(), Failure> {
     let client = &context.client;
     if let PoolCommand::Create(args) = &command {
         super::listed::check_unused::<PoolView>(context, &args.pool).await?;

@@ -21,7 +21,7 @@ fn loopback_only_address(token: &str) -> Option<SocketAddr> {
     addresses.iter().all(|address| address.ip().is_loopback()).then(|| addresses.first().copied())?
 }
 
-pub async fn run(context: &Context, command: TokenCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: TokenCommand) -> Result<(), Failure> {
     match command {
         TokenCommand::Create { purpose, ttl, note } => {
             let purpose = TokenPurpose::from(purpose);

@@ -19,7 +19,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Long enough for two samples, even if a host is late.
 const SAMPLE_WINDOW_MS: u64 = 3 * SAMPLE_PERIOD_MS;
 
-pub async fn run(context: &Context, count: usize, once: bool) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, count: usize, once: bool) -> Result<(), Failure> {
     let once = once || context.format != Format::Table || !std::io::stdout().is_terminal();
     loop {
         let load = fetch_load(context, count).await?;

@@ -13,7 +13,7 @@ use crate::exit::Failure;
 use crate::output::{self, Show};
 use crate::password;
 
-pub async fn run(context: &Context, command: TotpCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: TotpCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
     match command {
         TotpCommand::Show => output::show(*format, &status(context).await?),

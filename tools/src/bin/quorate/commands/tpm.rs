@@ -6,7 +6,7 @@ use super::Context;
 use crate::output;
 
 /// Reports the TPM keys of a copy that was made without `--keep-tpm`. `vm` is the copy, or the source of a template.
-pub async fn warn_of_keys(context: &Context, vm: &str, seq: Seq) {
+pub(crate) async fn warn_of_keys(context: &Context, vm: &str, seq: Seq) {
     if !context.client.vm(vm, Some(seq)).await.is_ok_and(|shown| shown.item.spec.tpm) {
         return;
     }

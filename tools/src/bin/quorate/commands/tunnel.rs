@@ -10,7 +10,7 @@ use tokio::time::timeout;
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// Runs until either side closes. Calls `is_lost` and returns if the host sends nothing for `idle_timeout`.
-pub async fn proxy(
+pub(crate) async fn proxy(
     browser: OnUpgrade,
     host: impl AsyncRead + AsyncWrite + Unpin,
     idle_timeout: Duration,

@@ -15,11 +15,11 @@ use super::image_format::Decompressor;
 const BLOCK_BYTES: usize = 64 << 10;
 
 /// Debian keeps /tmp in memory, which is too small for a disk.
-pub fn directory() -> PathBuf {
+pub(crate) fn directory() -> PathBuf {
     std::env::var_os("TMPDIR").filter(|directory| !directory.is_empty()).map_or_else(|| "/var/tmp".into(), Into::into)
 }
 
-pub fn in_directory(why: io::Error) -> io::Error {
+pub(crate) fn in_directory(why: io::Error) -> io::Error {
     io::Error::other(format!(
         "writing a temporary file in {} failed: {why}; set TMPDIR to another directory",
         directory().display()
@@ -89,7 +89,7 @@ fn spool(mut reader: impl Read) -> io::Result<File> {
 }
 
 /// `is_verified`: the compressed file matches its published checksum.
-pub fn decompress(
+pub(crate) fn decompress(
     decompressor: Decompressor,
     pieces: impl Iterator<Item = io::Result<Vec<u8>>> + Send,
     is_verified: bool,
@@ -126,7 +126,7 @@ fn run_decompressor(
 }
 
 /// Converts the dynamic VHD of `bytes` at `offset` in `file` to qcow2. The vpc driver opens no other file.
-pub fn vhd_to_qcow2(file: &File, offset: u64, bytes: u64) -> io::Result<File> {
+pub(crate) fn vhd_to_qcow2(file: &File, offset: u64, bytes: u64) -> io::Result<File> {
     let path_of = |file: &File| format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
     let target = tempfile::tempfile_in(directory()).map_err(in_directory)?;
     let whole = serde_json::json!({ "driver": "file", "filename": path_of(file), "locking": "off" });

@@ -18,19 +18,19 @@ use indicatif::ProgressBar;
 use ring::digest;
 use statemachine::storage::{DiskContent, ImageFormat};
 
-pub use self::identify::DeclaredDisk;
+pub(crate) use self::identify::DeclaredDisk;
 use super::{Context, checksum, fetch, job};
 use crate::args::Checksum;
 use crate::exit::Failure;
 
 const PIECE_BYTES: u64 = 1 << 20;
 /// Maximum consecutive attempts without progress, one second apart.
-pub const MAX_RETRIES: u32 = 30;
+pub(crate) const MAX_RETRIES: u32 = 30;
 /// A connection without progress for this long is treated as dead.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A file, or a part of one.
-pub struct ImageFile {
+pub(crate) struct ImageFile {
     path: PathBuf,
     /// `file` is a temporary copy of the compressed file at `path`.
     is_decompressed: bool,
@@ -55,7 +55,7 @@ fn failed(path: &Path, why: impl std::fmt::Display) -> Failure {
 
 impl ImageFile {
     /// `source` is a path or a URL. `expected` is the checksum of the file as it is there, before any unpacking.
-    pub async fn open(
+    pub(crate) async fn open(
         context: &Context,
         source: &Path,
         format: Option<ImageFormat>,
@@ -83,7 +83,7 @@ impl ImageFile {
     }
 
     /// A member of an archive. `is_verified`: it matches the checksum in the archive's manifest.
-    pub fn part(
+    pub(crate) fn part(
         context: &Context,
         path: &Path,
         range: Range<u64>,
@@ -111,12 +111,12 @@ impl ImageFile {
         first.map_err(|why| failed(&self.path, why))
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.range.end - self.range.start
     }
 
     /// Of the unpacked image.
-    pub fn sha256(&self) -> Result<String, Failure> {
+    pub(crate) fn sha256(&self) -> Result<String, Failure> {
         self.checksum(&digest::SHA256, 0..self.bytes(), ProgressBar::hidden())
     }
 
@@ -126,7 +126,7 @@ impl ImageFile {
     }
 
     /// The default disk name. Only an ISO image keeps its extension, because other formats may be converted.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let path = self.original_name();
         let name = if self.format == ImageFormat::Iso { path.file_name() } else { path.file_stem() };
         let name = statemachine::names::normal(&name.unwrap_or_default().to_string_lossy());
@@ -162,7 +162,12 @@ impl ImageFile {
     }
 
     /// Whether a disk has the size of this raw image, and its first `compared_bytes`.
-    pub async fn matches(&self, context: &Context, disk: &DiskView, compared_bytes: u64) -> Result<bool, Failure> {
+    pub(crate) async fn matches(
+        &self,
+        context: &Context,
+        disk: &DiskView,
+        compared_bytes: u64,
+    ) -> Result<bool, Failure> {
         if disk.bytes != self.bytes().next_multiple_of(512) {
             return Ok(false);
         }
@@ -178,7 +183,7 @@ impl ImageFile {
 
     /// Checks that an existing ISO image is this one, by its size and its first MiB, which has the label and creation
     /// time. With `--checksum`, the whole image is compared. `option` is the one that named this file.
-    pub async fn check_is(&self, context: &Context, known: &DiskView, option: &str) -> Result<(), Failure> {
+    pub(crate) async fn check_is(&self, context: &Context, known: &DiskView, option: &str) -> Result<(), Failure> {
         let compared_bytes = if self.is_verified { self.bytes() } else { self.bytes().min(PIECE_BYTES) };
         let is_same = match known.content {
             DiskContent::Iso => self.matches(context, known, compared_bytes).await,

@@ -20,7 +20,7 @@ use crate::{output, password};
 /// The first bytes of a DER certificate, which Windows exports: a SEQUENCE with a two-byte length.
 const DER: [u8; 2] = [0x30, 0x82];
 
-pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure> {
+pub(crate) async fn user(context: &Context, command: UserCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
     match command {
         UserCommand::Show { name } => super::listed::show::<UserDetails>(context, &name).await,
@@ -82,7 +82,7 @@ fn user_patch(args: UserArgs) -> Result<(String, UserPatch), Failure> {
     Ok((user, UserPatch { full_name, groups, disabled, password }))
 }
 
-pub async fn directory(context: &Context, command: DirectoryCommand) -> Result<(), Failure> {
+pub(crate) async fn directory(context: &Context, command: DirectoryCommand) -> Result<(), Failure> {
     match command {
         DirectoryCommand::Show { name } => super::listed::show::<DirectoryDetails>(context, &name).await,
         DirectoryCommand::List => {

@@ -30,7 +30,7 @@ use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
 
-pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         VmCommand::Create(create_args) => create(context, *create_args).await,

@@ -23,7 +23,7 @@ use crate::output;
 /// A host that loses power does not close its connections.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn serial_log(context: &Context, vm: &str) -> Result<(), Failure> {
+pub(crate) async fn serial_log(context: &Context, vm: &str) -> Result<(), Failure> {
     let log: SerialLog = context.client.get_once(&["v1", "vms", vm, "serial-log"], &()).await?;
     output::show(context.format, &log)?;
     if log.unavailable_hosts > 0 {
@@ -35,7 +35,7 @@ pub async fn serial_log(context: &Context, vm: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-pub async fn rdp(context: &Context, vm: &str, path: Option<&Path>) -> Result<(), Failure> {
+pub(crate) async fn rdp(context: &Context, vm: &str, path: Option<&Path>) -> Result<(), Failure> {
     let rdp: RdpFile = context.client.get_once(&["v1", "vms", vm, "rdp"], &()).await?;
     if rdp.internal {
         output::warn(&format!(
@@ -56,7 +56,7 @@ pub async fn rdp(context: &Context, vm: &str, path: Option<&Path>) -> Result<(),
     }
 }
 
-pub async fn dump(context: &Context, vm: &str, path: &Path) -> Result<(), Failure> {
+pub(crate) async fn dump(context: &Context, vm: &str, path: &Path) -> Result<(), Failure> {
     let mut terminated = signal(SignalKind::terminate()).map_err(|error| write_failed(path, error))?;
     let download = async {
         // An unusable path must fail before the guest is paused.

@@ -21,7 +21,7 @@ use crate::wait::{PollResult, format_duration};
 const REPORT_MARGIN: Duration = Duration::from_secs(10);
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn stop(context: &Context, vm: &str, power_off: bool, options: ShutdownArgs) -> Result<(), Failure> {
+pub(crate) async fn stop(context: &Context, vm: &str, power_off: bool, options: ShutdownArgs) -> Result<(), Failure> {
     let response = match power_off {
         true => context.client.vm_stop(vm, StopMode::PowerOff, ShutdownQuery { timeout_s: None }).await?,
         false => context.client.vm_stop(vm, StopMode::Shutdown, shutdown_query(options)).await?,
@@ -46,7 +46,7 @@ pub async fn stop(context: &Context, vm: &str, power_off: bool, options: Shutdow
     output::done(context.format, &response, &format!("VM {} is Down (seq {})", stopped.name, response.seq))
 }
 
-pub async fn reboot(context: &Context, vm: &str, options: ShutdownArgs) -> Result<(), Failure> {
+pub(crate) async fn reboot(context: &Context, vm: &str, options: ShutdownArgs) -> Result<(), Failure> {
     let query = shutdown_query(options);
     let response: WriteResponse =
         context.client.post_with_query(&["v1", "vms", vm, "reboot"], &query, &EmptyBody {}).await?;

@@ -22,7 +22,7 @@ const MAX_SCREENSHOT_BYTES: u64 = 64 << 20;
 /// The last chunk of a PNG file, which is empty, with its checksum.
 const PNG_TRAILER: &[u8] = b"\0\0\0\0IEND\xaeB\x60\x82";
 
-pub async fn run(context: &Context, vm: &str, screenshot: Option<&Path>) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, vm: &str, screenshot: Option<&Path>) -> Result<(), Failure> {
     match screenshot {
         Some(file) => save_screenshot(context, vm, file).await,
         None => show(context, vm).await,

@@ -70,7 +70,7 @@ impl Show for Portal {
     }
 }
 
-pub async fn run(context: &Context, options: &Options, port: Option<u16>) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, options: &Options, port: Option<u16>) -> Result<(), Failure> {
     if let Options::Socket(_) = options {
         let link = context.client.sign_in_link().await?;
         let advice = "this link signs one browser in as root, once, within 5 minutes; the browser warns about the host's \

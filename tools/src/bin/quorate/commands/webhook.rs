@@ -26,7 +26,7 @@ struct WithSecret {
     secret: String,
 }
 
-pub async fn run(context: &Context, command: WebhookCommand) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, command: WebhookCommand) -> Result<(), Failure> {
     let client = &context.client;
     if let WebhookCommand::Create(args) = &command {
         super::listed::check_unused::<WebhookView>(context, &args.name).await?;

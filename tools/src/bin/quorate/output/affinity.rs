@@ -28,17 +28,17 @@ impl Tabular for List<AffinityGroupView> {
 
 /// Violated affinity rules, each with its group.
 #[derive(Debug, Serialize)]
-pub struct AffinityStatus(pub Vec<BrokenRule>);
+pub(crate) struct AffinityStatus(pub Vec<BrokenRule>);
 
 #[derive(Debug, Serialize)]
-pub struct BrokenRule {
+pub(crate) struct BrokenRule {
     pub group: String,
     #[serde(flatten)]
     pub breach: AffinityViolationView,
 }
 
 impl AffinityStatus {
-    pub fn of(groups: List<AffinityGroupView>) -> AffinityStatus {
+    pub(crate) fn of(groups: List<AffinityGroupView>) -> AffinityStatus {
         let broken = groups.items.into_iter().flat_map(|AffinityGroupView { name, broken, .. }| {
             broken.into_iter().map(move |breach| BrokenRule { group: name.clone(), breach })
         });

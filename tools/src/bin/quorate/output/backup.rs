@@ -13,10 +13,10 @@ use super::table::{Table, or_dash, pluralize, printable, yes_no};
 use super::{Show, Tabular, name};
 
 /// Precedes the key in a recovery sheet, which `--key-file` accepts.
-pub const KEY_LABEL: &str = "Recovery key:";
+pub(crate) const KEY_LABEL: &str = "Recovery key:";
 
 /// As restic shortens it.
-pub fn short_backup_id(id: &str) -> &str {
+pub(crate) fn short_backup_id(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
 
@@ -138,7 +138,7 @@ pub(super) fn retention(BackupRetention { last, daily, weekly, monthly, yearly }
     parts.join(",")
 }
 
-pub fn backup_timing(schedule: &BackupScheduleView) -> String {
+pub(crate) fn backup_timing(schedule: &BackupScheduleView) -> String {
     match schedule.timing {
         BackupTiming::Every { minutes } => format!("every {}", interval(minutes)),
         BackupTiming::Daily { hour, minute } => format!("daily at {hour:02}:{minute:02} {}", schedule.zone),
@@ -213,7 +213,7 @@ impl Show for Item<BackupStatus> {
 }
 
 /// Follows the VMs in `backup status`, and is empty without templates and other disks.
-pub fn backup_objects(objects: &[ObjectBackupStatus]) -> String {
+pub(crate) fn backup_objects(objects: &[ObjectBackupStatus]) -> String {
     let mut table = Table::with_header(&["TEMPLATE OR DISK", "KIND", "BACKUP", "SCHEDULES", "LAST BACKUP", "DETAIL"]);
     for it in objects {
         let backup = match &it.last {
@@ -234,7 +234,7 @@ pub fn backup_objects(objects: &[ObjectBackupStatus]) -> String {
     if objects.is_empty() { String::new() } else { format!("\n{}", table.render()) }
 }
 
-pub fn backup_work(task: &BackupTaskView) -> String {
+pub(crate) fn backup_work(task: &BackupTaskView) -> String {
     match &task.work {
         BackupWorkView::Backup { vm_name: name, .. } | BackupWorkView::ObjectBackup { name, .. } => {
             format!("back up {name} to {}", task.repository)
@@ -251,7 +251,7 @@ pub fn backup_work(task: &BackupTaskView) -> String {
 }
 
 /// Empty unless the task has succeeded.
-pub fn backup_result(task: &BackupTaskView) -> String {
+pub(crate) fn backup_result(task: &BackupTaskView) -> String {
     // A host of 0.4 gives the backup of a template or a disk the nil UUID.
     let is_of_vm = matches!(&task.work, BackupWorkView::Backup { vm, .. } if !vm.0.is_nil());
     match (&task.work, &task.stored, &task.maintained) {

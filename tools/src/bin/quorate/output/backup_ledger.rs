@@ -61,7 +61,7 @@ impl Show for List<LedgerEntryView> {
 }
 
 /// Follows the disks in `backup show`.
-pub fn ledger_details(entry: &LedgerEntryView, gaps: &[BackupGap]) -> String {
+pub(crate) fn ledger_details(entry: &LedgerEntryView, gaps: &[BackupGap]) -> String {
     let mut fields = Table::bare();
     fields.field("Note", or_dash(Some(&entry.note).filter(|note| !note.is_empty())));
     fields.field("Protected", yes_no(entry.protected));
@@ -116,7 +116,7 @@ impl Show for List<RepositorySettingsView> {
 }
 
 /// Follows the other tables of `backup status`, and is empty without copy jobs.
-pub fn copy_jobs(all: &[RepositorySettingsView]) -> String {
+pub(crate) fn copy_jobs(all: &[RepositorySettingsView]) -> String {
     let jobs: Vec<_> = all.iter().filter(|it| it.settings.copy.is_some()).collect();
     let mut table = Table::with_header(&[&["REPOSITORY"], &COPY_COLUMNS[..]].concat());
     for it in &jobs {

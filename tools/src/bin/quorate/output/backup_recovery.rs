@@ -15,7 +15,7 @@ use super::fields::{interval, moment};
 use super::table::{Table, or_dash};
 use super::{Show, name};
 
-pub fn site_backup_table(status: &SiteBackupStatus) -> String {
+pub(crate) fn site_backup_table(status: &SiteBackupStatus) -> String {
     if status.repositories.is_empty() {
         return "The site's configuration is in no backup that you can see; a site admin can create a repository, or \
                 run `quorate backup repository set NAME --site-backup true`.\n"
@@ -36,7 +36,7 @@ pub fn site_backup_table(status: &SiteBackupStatus) -> String {
 
 /// The site as it was at the restore point.
 #[derive(Serialize)]
-pub struct RestoredSite {
+pub(crate) struct RestoredSite {
     site: SiteId,
     name: String,
     seq: Seq,
@@ -52,7 +52,7 @@ pub struct RestoredSite {
 }
 
 impl RestoredSite {
-    pub fn of(Fold { state, head, stamp }: &Fold, oldest_ms: u64, newest_ms: u64) -> RestoredSite {
+    pub(crate) fn of(Fold { state, head, stamp }: &Fold, oldest_ms: u64, newest_ms: u64) -> RestoredSite {
         let running = state.vms.values().filter(|vm| vm.desired == Desired::Running);
         RestoredSite {
             site: state.site_id(),
@@ -111,7 +111,7 @@ impl Show for RestoredSite {
     }
 }
 
-pub fn standby_detail(vm: &StandbyView) -> String {
+pub(crate) fn standby_detail(vm: &StandbyView) -> String {
     let detail =
         vm.detail.iter().map(|detail| detail.clone() + &vm.job.map(|job| format!(" (job {job})")).unwrap_or_default());
     detail.chain(vm.error.clone()).collect::<Vec<_>>().join("; ")

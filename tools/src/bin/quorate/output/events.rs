@@ -14,17 +14,17 @@ use crate::exit::Failure;
 
 /// Maps entity IDs to names: `vm/<id>` to `vm/web1`.
 #[derive(Debug, Default)]
-pub struct Names(BTreeMap<String, String>);
+pub(crate) struct Names(BTreeMap<String, String>);
 
 impl Names {
-    pub fn learn(&mut self, entity: String, name: &str) {
+    pub(crate) fn learn(&mut self, entity: String, name: &str) {
         let Some((kind, _)) = entity.split_once('/') else { return };
         let named = format!("{kind}/{name}");
         self.0.insert(entity, named);
     }
 
     /// Resolves user input, `vm/web1` or `vm/<id>`, to the ID form.
-    pub fn entity<'a>(&'a self, typed: &'a str) -> &'a str {
+    pub(crate) fn entity<'a>(&'a self, typed: &'a str) -> &'a str {
         let typed_name = names::normal(typed);
         let ignores_case = typed_name.starts_with("host/") || typed_name.starts_with("cluster/");
         let is = |named: &str| named == typed_name || ignores_case && named.eq_ignore_ascii_case(&typed_name);
@@ -36,7 +36,7 @@ impl Names {
     }
 
     /// `root@host/7` as `root@n2`.
-    pub fn actor(&self, actor: &str) -> String {
+    pub(crate) fn actor(&self, actor: &str) -> String {
         // A user's name may contain `@host/`, and without that part it could be another user's name.
         let (role, entity) = match actor.split_once('@').filter(|_| !actor.starts_with("user/")) {
             Some((role, entity)) => (format!("{role}@"), entity),
@@ -64,7 +64,7 @@ impl Names {
 }
 
 /// Formats the items of an event stream.
-pub struct EventLines {
+pub(crate) struct EventLines {
     format: Format,
     names: Names,
     /// For the events that come without a sentence, such as those of a dry run.
@@ -73,7 +73,7 @@ pub struct EventLines {
 }
 
 impl EventLines {
-    pub fn new(format: Format, names: Names) -> EventLines {
+    pub(crate) fn new(format: Format, names: Names) -> EventLines {
         let mut history = NameHistory::default();
         for (entity, named) in &names.0 {
             if let Some(((noun, id), (_, name))) = entity.split_once('/').zip(named.split_once('/')) {
@@ -84,16 +84,16 @@ impl EventLines {
     }
 
     /// Records the names of the objects that the events create or rename.
-    pub fn learn_from(&mut self, events: &[EventView]) {
+    pub(crate) fn learn_from(&mut self, events: &[EventView]) {
         events.iter().for_each(|event| self.history.record(event));
     }
 
-    pub fn event(&mut self, event: &EventView) -> Result<String, Failure> {
+    pub(crate) fn event(&mut self, event: &EventView) -> Result<String, Failure> {
         self.described_event(event, None)
     }
 
     /// `sentence` is the host's, which also has the names of deleted objects.
-    pub fn described_event(&mut self, event: &EventView, sentence: Option<&str>) -> Result<String, Failure> {
+    pub(crate) fn described_event(&mut self, event: &EventView, sentence: Option<&str>) -> Result<String, Failure> {
         match self.format {
             Format::Table => {
                 self.names.learn_from(event);
@@ -110,7 +110,7 @@ impl EventLines {
         }
     }
 
-    pub fn state(&mut self, item: &StateItem) -> Result<String, Failure> {
+    pub(crate) fn state(&mut self, item: &StateItem) -> Result<String, Failure> {
         if let Some(Value::String(name)) = item.data.get("name") {
             self.names.learn(item.entity.clone(), name);
         }

@@ -1,10 +1,10 @@
 //! Formatting helpers shared by several tables.
 
-pub use hostd_api::display::moment;
+pub(crate) use hostd_api::display::moment;
 use jiff::{SignedDuration, Timestamp};
 
 /// Formats a relative time with at most two units: `in 2h 59m`, `5m ago`.
-pub fn relative_time(at: Timestamp, now: Timestamp) -> String {
+pub(crate) fn relative_time(at: Timestamp, now: Timestamp) -> String {
     let seconds = at.as_second().saturating_sub(now.as_second());
     let text = two_units(seconds.unsigned_abs());
     match seconds {
@@ -15,7 +15,7 @@ pub fn relative_time(at: Timestamp, now: Timestamp) -> String {
 }
 
 /// Formats a UTC offset: `+09:00`, `-03:30`.
-pub fn clock_offset(minutes: i32) -> String {
+pub(crate) fn clock_offset(minutes: i32) -> String {
     let (sign, minutes) = (if minutes < 0 { '-' } else { '+' }, minutes.unsigned_abs());
     format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60)
 }
@@ -37,7 +37,7 @@ fn two_units(seconds: u64) -> String {
 }
 
 /// Formats an interval without rounding: `365d`, `1d 6h 30m`.
-pub fn interval(minutes: u32) -> String {
+pub(crate) fn interval(minutes: u32) -> String {
     let parts = [(minutes / 1440, 'd'), (minutes / 60 % 24, 'h'), (minutes % 60, 'm')];
     let parts: Vec<String> =
         parts.iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count}{unit}")).collect();

@@ -10,14 +10,14 @@ use crate::args::format_interface;
 
 /// The output of `host network show`.
 #[derive(Serialize)]
-pub struct HostNetworkReport {
+pub(crate) struct HostNetworkReport {
     #[serde(flatten)]
     pub details: HostNetworkView,
     /// `None` if the host could not be queried.
     pub neighbors: Option<Vec<LldpNeighbor>>,
 }
 
-pub fn describe_step(step: ChangeStep) -> &'static str {
+pub(crate) fn describe_step(step: ChangeStep) -> &'static str {
     match step {
         ChangeStep::Trial => "the host applies and checks the change",
         ChangeStep::AwaitsConfirmation => "waiting for `quorate host network confirm`",

@@ -44,7 +44,7 @@ impl Show for List<HostView> {
 }
 
 #[derive(serde::Serialize)]
-pub struct HostFenceDevice {
+pub(crate) struct HostFenceDevice {
     pub host: String,
     #[serde(flatten)]
     pub device: FenceDeviceView,
@@ -77,7 +77,7 @@ impl Show for Vec<FenceDeviceTestResult> {
 
 /// The output of `host show`.
 #[derive(serde::Serialize)]
-pub struct HostDetails<'a> {
+pub(crate) struct HostDetails<'a> {
     #[serde(flatten)]
     pub host: &'a Item<HostView>,
     pub capabilities: Vec<CapabilityView>,

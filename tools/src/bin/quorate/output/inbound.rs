@@ -8,7 +8,7 @@ use super::{Show, Table, name};
 use crate::args::HostPorts;
 
 /// Joins the forwards of consecutive ports that differ in nothing else. Each range comes with its first forward.
-pub fn forward_ranges(forwards: &[PortForwardView]) -> Vec<(HostPorts, &PortForwardView)> {
+pub(crate) fn forward_ranges(forwards: &[PortForwardView]) -> Vec<(HostPorts, &PortForwardView)> {
     let mut sorted: Vec<&PortForwardView> = forwards.iter().collect();
     sorted.sort_by_key(|it| (it.protocol, it.port));
     let runs = sorted.chunk_by(|one, next| {

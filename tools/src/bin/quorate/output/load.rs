@@ -7,14 +7,14 @@ use super::table::or_dash;
 use super::{Show, Table};
 
 #[derive(Debug, Default, Serialize)]
-pub struct Load {
+pub(crate) struct Load {
     pub hosts: Vec<HostLoad>,
     pub vms: Vec<VmLoad>,
 }
 
 /// The values are `None` while the host provides no samples.
 #[derive(Debug, Serialize)]
-pub struct HostLoad {
+pub(crate) struct HostLoad {
     pub name: String,
     pub status: HostStatus,
     pub vms: u32,
@@ -24,7 +24,7 @@ pub struct HostLoad {
 }
 
 #[derive(Debug, Serialize)]
-pub struct VmLoad {
+pub(crate) struct VmLoad {
     pub name: String,
     pub host: String,
     pub cpu_percent: f64,

@@ -40,7 +40,7 @@ impl Show for List<NetworkView> {
 
 #[derive(serde::Serialize)]
 #[serde(transparent)]
-pub struct NetworkWithVfs {
+pub(crate) struct NetworkWithVfs {
     pub network: Item<NetworkDetails>,
     /// The device mapping of each profile whose NICs are VFs.
     #[serde(skip)]
@@ -75,7 +75,7 @@ impl Show for NetworkWithVfs {
 
 #[derive(serde::Serialize)]
 #[serde(transparent)]
-pub struct NetworkCheckTable {
+pub(crate) struct NetworkCheckTable {
     pub details: NetworkCheck,
     #[serde(skip)]
     pub lists_paths: bool,

@@ -47,7 +47,7 @@ impl Show for Item<ProjectView> {
 }
 
 /// Extends a rendered list. The column comes last, so that scripts find the others in their places.
-pub fn with_project_column<'a>(list: &str, owners: impl Iterator<Item = Option<&'a String>>) -> String {
+pub(crate) fn with_project_column<'a>(list: &str, owners: impl Iterator<Item = Option<&'a String>>) -> String {
     let mut cells = std::iter::once("PROJECT".to_owned()).chain(owners.map(or_dash));
     let mut table = Table::bare();
     list.lines().for_each(|line| table.row(vec![line.to_owned(), cells.next().unwrap_or_default()]));
@@ -55,7 +55,7 @@ pub fn with_project_column<'a>(list: &str, owners: impl Iterator<Item = Option<&
 }
 
 /// Inserts a line after the first of the rendered `name: value` lines, aligned with it.
-pub fn with_project_field(fields: &str, project: &str) -> String {
+pub(crate) fn with_project_field(fields: &str, project: &str) -> String {
     let (first, rest) = fields.split_once('\n').unwrap_or((fields, ""));
     let width = first.split_once(':').map_or(0, |(_, value)| first.len() - value.trim_start().len());
     format!("{first}\n{:width$}{}\n{rest}", "project: ", printable(project))

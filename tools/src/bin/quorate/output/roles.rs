@@ -7,7 +7,7 @@ use super::table::{Table, or_dash};
 use super::{Show, Tabular};
 
 /// `user alice@corp`, `vm web1`.
-pub fn holder_and_object(assignment: &RoleAssignment) -> [String; 2] {
+pub(crate) fn holder_and_object(assignment: &RoleAssignment) -> [String; 2] {
     let RoleAssignment { user, group, scope, object, .. } = assignment;
     let user = user.as_ref().map(|name| format!("user {name}"));
     let holder = user.or_else(|| group.as_ref().map(|name| format!("group {name}"))).unwrap_or_default();

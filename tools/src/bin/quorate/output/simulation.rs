@@ -8,7 +8,7 @@ use super::{Show, Table};
 
 #[derive(Serialize)]
 #[serde(transparent)]
-pub struct Simulation {
+pub(crate) struct Simulation {
     pub view: RehearsalView,
     /// The scenario is a start request. Unlike a failover, a rejected request does not wait for a host.
     #[serde(skip)]

@@ -42,7 +42,7 @@ impl Tabular for List<WebhookView> {
 
 #[derive(Serialize)]
 #[serde(transparent)]
-pub struct StatusDetails {
+pub(crate) struct StatusDetails {
     pub status: Status,
     /// Hosts that are not in here are shown by ID.
     #[serde(skip)]
@@ -288,7 +288,7 @@ fn verdict(digest: &StateDigest) -> String {
 }
 
 /// Returns a seq at which two hosts have different state, if any (invariant E2).
-pub fn disagreement(digest: &StateDigest) -> Option<Seq> {
+pub(crate) fn disagreement(digest: &StateDigest) -> Option<Seq> {
     let mut seen: BTreeMap<Seq, (&str, &str)> = BTreeMap::new();
     for at in digest.hosts.iter().filter_map(|host| host.digest.as_ref()) {
         let found = (at.digest.as_str(), at.head_hash.as_str());

@@ -21,7 +21,7 @@ const JSON_INTERVAL: Duration = Duration::from_secs(1);
 /// Between the lines about one object in a log file.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-pub struct ImportDisplay {
+pub(crate) struct ImportDisplay {
     format: Format,
     prints_json_lines: bool,
     bars: Option<MultiProgress>,
@@ -43,13 +43,13 @@ fn amount(activity: &ImportActivity) -> String {
 }
 
 impl ImportDisplay {
-    pub fn new(format: Format, prints_json_lines: bool) -> ImportDisplay {
+    pub(crate) fn new(format: Format, prints_json_lines: bool) -> ImportDisplay {
         let has_bars = format == Format::Table && !prints_json_lines && std::io::stderr().is_terminal();
         let (activities, outcomes) = Default::default();
         ImportDisplay { format, prints_json_lines, bars: has_bars.then(MultiProgress::new), activities, outcomes }
     }
 
-    pub fn show(&self, message: ImportMessage) -> Result<(), Failure> {
+    pub(crate) fn show(&self, message: ImportMessage) -> Result<(), Failure> {
         match &message {
             ImportMessage::Activity(activity) if !self.advance(activity) => return Ok(()),
             ImportMessage::Outcome(outcome) => self.remove_bar(self.activities.borrow_mut().remove(&outcome.name)),
@@ -122,7 +122,7 @@ impl ImportDisplay {
     }
 
     /// JSON and YAML have the outcomes as one document.
-    pub fn finish(&self, has_outcomes: bool) -> Result<(), Failure> {
+    pub(crate) fn finish(&self, has_outcomes: bool) -> Result<(), Failure> {
         self.clear();
         if self.format == Format::Table || self.prints_json_lines || !has_outcomes {
             return Ok(());

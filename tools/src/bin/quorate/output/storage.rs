@@ -202,7 +202,7 @@ impl Tabular for List<SnapshotView> {
 }
 
 #[derive(serde::Serialize)]
-pub struct SnapshotList {
+pub(crate) struct SnapshotList {
     #[serde(flatten)]
     list: List<SnapshotView>,
     schedule: Option<SnapshotSchedule>,

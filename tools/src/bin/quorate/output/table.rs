@@ -10,22 +10,22 @@ use hostd_api::natural;
 static SHOWS_INTERNALS: AtomicBool = AtomicBool::new(true);
 
 /// Omits IDs, log positions and reconciler state from all later output.
-pub fn hide_internals() {
+pub(crate) fn hide_internals() {
     SHOWS_INTERNALS.store(false, Ordering::Relaxed);
 }
 
-pub fn shows_internals() -> bool {
+pub(crate) fn shows_internals() -> bool {
     SHOWS_INTERNALS.load(Ordering::Relaxed)
 }
 
-pub struct Table {
+pub(crate) struct Table {
     header: Vec<String>,
     rows: Vec<Vec<String>>,
     hidden_column: Option<usize>,
 }
 
 impl Table {
-    pub fn with_header(header: &[&str]) -> Table {
+    pub(crate) fn with_header(header: &[&str]) -> Table {
         Table {
             header: header.iter().map(|title| (*title).to_owned()).collect(),
             rows: Vec::new(),
@@ -34,37 +34,37 @@ impl Table {
     }
 
     /// Without a header: for `name: value` lines.
-    pub fn bare() -> Table {
+    pub(crate) fn bare() -> Table {
         Table::with_header(&[])
     }
 
-    pub fn row(&mut self, cells: Vec<String>) {
+    pub(crate) fn row(&mut self, cells: Vec<String>) {
         self.rows.push(cells.iter().map(|cell| printable(cell)).collect());
     }
 
-    pub fn field(&mut self, name: &str, value: impl Display) {
+    pub(crate) fn field(&mut self, name: &str, value: impl Display) {
         self.row(vec![format!("{name}:"), value.to_string()]);
     }
 
-    pub fn internal_field(&mut self, name: &str, value: impl Display) {
+    pub(crate) fn internal_field(&mut self, name: &str, value: impl Display) {
         if shows_internals() {
             self.field(name, value);
         }
     }
 
-    pub fn internal_column(mut self, title: &str) -> Table {
+    pub(crate) fn internal_column(mut self, title: &str) -> Table {
         self.hidden_column = self.header.iter().position(|it| it == title).filter(|_| !shows_internals());
         self
     }
 
     /// Sorts by the first column, with `web2` before `web10`.
-    pub fn sorted(mut self) -> Table {
+    pub(crate) fn sorted(mut self) -> Table {
         self.rows.sort_by(|one, other| natural::cmp(&one[0], &other[0]));
         self
     }
 
     /// Turns each cell into a `title: value` line.
-    pub fn into_fields(self) -> Table {
+    pub(crate) fn into_fields(self) -> Table {
         let mut fields = Table::bare();
         for (title, cell) in self.rows.iter().flat_map(|row| self.header.iter().zip(row)) {
             fields.field(&title.to_lowercase(), or_dash(Some(cell).filter(|cell| !cell.is_empty())));
@@ -72,7 +72,7 @@ impl Table {
         fields
     }
 
-    pub fn render(self) -> String {
+    pub(crate) fn render(self) -> String {
         let mut table = comfy_table::Table::new();
         // Never wrap a row, even on a narrow terminal, so that `grep` matches whole rows.
         table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
@@ -96,21 +96,21 @@ impl Table {
 }
 
 /// Replaces control characters, so that text from a guest or another host cannot move the cursor or break a row.
-pub fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 /// Formats `None` as `-`.
-pub fn or_dash(value: Option<impl Display>) -> String {
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-pub fn yes_no(value: bool) -> &'static str {
+pub(crate) fn yes_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
 }
 
 /// `1 host`, `2 hosts`.
-pub fn pluralize(count: u64, noun: &str) -> String {
+pub(crate) fn pluralize(count: u64, noun: &str) -> String {
     match count {
         1 => format!("1 {noun}"),
         count => format!("{count} {noun}s"),
@@ -118,7 +118,7 @@ pub fn pluralize(count: u64, noun: &str) -> String {
 }
 
 /// Formats MiB without rounding: `512 MiB`, `2 GiB`, `1.5 GiB`.
-pub fn memory(mib: u64) -> String {
+pub(crate) fn memory(mib: u64) -> String {
     match mib {
         0..1024 => format!("{mib} MiB"),
         mib if mib % 1024 == 0 => format!("{} GiB", mib / 1024),

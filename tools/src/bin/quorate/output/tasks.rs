@@ -7,13 +7,13 @@ use super::fields::moment;
 use super::table::{or_dash, yes_no};
 use super::{Show, Table, name};
 
-pub fn task_state(task: &TaskView) -> String {
+pub(crate) fn task_state(task: &TaskView) -> String {
     let percent = task.percent.map(|percent| format!(" {percent} %")).unwrap_or_default();
     format!("{}{percent}", task.state.name())
 }
 
 /// The operation and its object, such as `upload debian` or `power off n2`.
-pub fn task_title(task: &TaskView) -> String {
+pub(crate) fn task_title(task: &TaskView) -> String {
     let operation = match task.job_kind {
         Some(kind) => kind.name(),
         None => task.kind.name().replace('_', " "),

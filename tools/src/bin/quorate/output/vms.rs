@@ -82,7 +82,7 @@ fn attachment(vm: &VmView, nic: &Nic) -> String {
 }
 
 /// Describes a changed release class that the running guest cannot take over.
-pub fn pending_release(vm: &VmView) -> Option<String> {
+pub(crate) fn pending_release(vm: &VmView) -> Option<String> {
     let defined = vm.spec.release_class();
     let pause = match vm.release {
         ReleaseClass::Lease => "; until then the VM still pauses when its host is isolated",
@@ -94,7 +94,7 @@ pub fn pending_release(vm: &VmView) -> Option<String> {
 
 #[derive(serde::Serialize)]
 #[serde(transparent)]
-pub struct VmDetails {
+pub(crate) struct VmDetails {
     pub vm: Item<VmView>,
     /// The name of the host of the last exit, if it is known.
     #[serde(skip)]
@@ -502,7 +502,7 @@ fn next_start(backoff: &RestartBackoffView, now: Timestamp) -> String {
 }
 
 /// `start_failed: detail`.
-pub fn exit_line(exit: &ExitView) -> String {
+pub(crate) fn exit_line(exit: &ExitView) -> String {
     format!("{}{}", name(&exit.reason), exit_detail(exit))
 }
 

@@ -106,9 +106,9 @@ const OPTIONS: &[(&str, &str, &str)] = &[
 ];
 
 /// Their `set` resets the settings that it is not given, which `edit` or `update` would not suggest.
-pub const REPLACING_NOUNS: [&str; 4] = ["backup schedule", "webhook", "network profile", "network mac-pool"];
+pub(crate) const REPLACING_NOUNS: [&str; 4] = ["backup schedule", "webhook", "network profile", "network mac-pool"];
 
-pub fn add(mut command: Command, path: &str) -> Command {
+pub(crate) fn add(mut command: Command, path: &str) -> Command {
     let is_replaced = REPLACING_NOUNS.contains(&path);
     let applies = |row: &&(&str, &str, &str)| row.0 == "*" || row.0 == path;
     for &(_, name, aliases) in COMMANDS.iter().filter(applies).filter(|row| row.1 != "set" || !is_replaced) {

@@ -27,7 +27,7 @@ const COLLECTIONS: [(&str, &[&str]); 15] = [
 ];
 
 #[derive(Debug, PartialEq)]
-pub enum Candidates {
+pub(crate) enum Candidates {
     Words(Vec<String>),
     /// The names in `/v1/COLLECTION`. `connection` is the program with the line's global options.
     Names {
@@ -37,7 +37,7 @@ pub enum Candidates {
 }
 
 /// `before` has the words that precede `current`, the word at the cursor.
-pub fn candidates(root: &Command, before: &[OsString], current: &str) -> Candidates {
+pub(crate) fn candidates(root: &Command, before: &[OsString], current: &str) -> Candidates {
     let words = shortcuts::expand(root, before);
     let line = CommandLine::new(root, &words);
     if current.starts_with('-') {

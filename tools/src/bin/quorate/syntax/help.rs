@@ -36,7 +36,7 @@ pub(super) const COMMON_OPTIONS: [(&str, &str); 2] = [
 ];
 
 /// The text to print in place of `error`, if that is a request for help that this module renders.
-pub fn replacement(root: &Command, error: &clap::Error, typed: &[OsString]) -> Option<String> {
+pub(crate) fn replacement(root: &Command, error: &clap::Error, typed: &[OsString]) -> Option<String> {
     let is_short = match error.kind() {
         ErrorKind::DisplayHelp => typed.iter().any(|word| word == "-h"),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => true,

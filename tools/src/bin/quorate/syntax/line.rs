@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{Arg, Command};
 
-pub struct CommandLine<'a> {
+pub(crate) struct CommandLine<'a> {
     pub root: &'a Command,
     /// The program, and the global options that precede the last subcommand.
     pub prefix: Vec<OsString>,
@@ -17,7 +17,7 @@ pub struct CommandLine<'a> {
 }
 
 /// A positional argument, or an option with its value.
-pub struct Argument<'a> {
+pub(crate) struct Argument<'a> {
     pub words: &'a [OsString],
     /// Such as `--name` or `-o`.
     pub option: Option<&'a str>,
@@ -26,7 +26,7 @@ pub struct Argument<'a> {
 }
 
 impl<'a> CommandLine<'a> {
-    pub fn new(root: &'a Command, words: &'a [OsString]) -> CommandLine<'a> {
+    pub(crate) fn new(root: &'a Command, words: &'a [OsString]) -> CommandLine<'a> {
         let (program, rest) = words.split_at(words.len().min(1));
         let mut line =
             CommandLine { root, prefix: program.to_vec(), path: Vec::new(), typed_name: "", command: root, rest };
@@ -46,7 +46,7 @@ impl<'a> CommandLine<'a> {
     }
 
     /// The arguments after the last subcommand. `--` and all that follows it count as one option.
-    pub fn arguments(&self) -> Vec<Argument<'a>> {
+    pub(crate) fn arguments(&self) -> Vec<Argument<'a>> {
         let (mut arguments, mut rest) = (Vec::new(), self.rest);
         while let Some(next) = self.first_argument(rest) {
             rest = &rest[next.words.len()..];
@@ -56,7 +56,7 @@ impl<'a> CommandLine<'a> {
     }
 
     /// The same program and global options, with another command.
-    pub fn with(&self, path: &[&str], rest: &[OsString]) -> Vec<OsString> {
+    pub(crate) fn with(&self, path: &[&str], rest: &[OsString]) -> Vec<OsString> {
         self.prefix.iter().cloned().chain(path.iter().map(OsString::from)).chain(rest.iter().cloned()).collect()
     }
 
@@ -82,12 +82,12 @@ impl<'a> CommandLine<'a> {
     }
 }
 
-pub fn is_value(word: &OsString) -> bool {
+pub(crate) fn is_value(word: &OsString) -> bool {
     !word.as_encoded_bytes().starts_with(b"-")
 }
 
 /// `name` includes its hyphens.
-pub fn find_option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+pub(crate) fn find_option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     command.get_arguments().find(|option| match name.strip_prefix("--") {
         Some(long) => {
             option.get_long() == Some(long) || option.get_all_aliases().is_some_and(|all| all.contains(&long))

@@ -3,8 +3,8 @@
 //! [`parse`] replaces the [`shortcuts`] in a line, and parses it with the [`tree`] of commands.
 
 mod aliases;
-pub mod completion;
-pub mod help;
+pub(crate) mod completion;
+pub(crate) mod help;
 mod line;
 mod phrases;
 mod shortcuts;
@@ -22,11 +22,11 @@ use std::ffi::OsString;
 use clap::{ArgMatches, FromArgMatches};
 
 use crate::args::Cli;
-pub use tree::{command, visible_subcommands};
-pub use waiting::WaitOptions;
+pub(crate) use tree::{command, visible_subcommands};
+pub(crate) use waiting::WaitOptions;
 
 /// Also returns the matches, which distinguish options from default values and environment variables.
-pub fn parse(root: &mut clap::Command, typed: &[OsString]) -> Result<(Cli, ArgMatches), clap::Error> {
+pub(crate) fn parse(root: &mut clap::Command, typed: &[OsString]) -> Result<(Cli, ArgMatches), clap::Error> {
     let words = shortcuts::expand(root, typed);
     let listing = shortcuts::list_without_name(&line::CommandLine::new(root, &words));
     let words = listing.unwrap_or(words);
@@ -36,7 +36,7 @@ pub fn parse(root: &mut clap::Command, typed: &[OsString]) -> Result<(Cli, ArgMa
 
 /// Like [`parse`], without the time to build the whole tree. `None` for a line that needs it: one with an error, a
 /// request for help or a shortcut.
-pub fn parse_plain(typed: &[OsString]) -> Option<(Cli, ArgMatches)> {
+pub(crate) fn parse_plain(typed: &[OsString]) -> Option<(Cli, ArgMatches)> {
     let root = tree::partial(typed);
     let is_plain = shortcuts::expand(&root, typed) == typed
         && shortcuts::list_without_name(&line::CommandLine::new(&root, typed)).is_none();

@@ -97,7 +97,7 @@ const PHRASES: &[(&str, &str)] = &[
 /// Verbs that are unlikely to be meant as the name of a new object, although its noun lacks them.
 const OTHER_VERBS: [&str; 8] = ["help", "destroy", "purge", "prune", "rename", "set", "edit", "tree"];
 
-pub fn rewrite(line: &CommandLine) -> Option<Vec<OsString>> {
+pub(crate) fn rewrite(line: &CommandLine) -> Option<Vec<OsString>> {
     PHRASES.iter().find_map(|&(typed, meant)| {
         let words = substitute(line, typed, meant)?;
         let result = CommandLine::new(line.root, &words);
@@ -110,13 +110,13 @@ pub fn rewrite(line: &CommandLine) -> Option<Vec<OsString>> {
 }
 
 /// The meaning of the most general phrase that continues `command` with `word`, for a line that lacks its arguments.
-pub fn meaning(command: &str, word: &str) -> Option<&'static str> {
+pub(crate) fn meaning(command: &str, word: &str) -> Option<&'static str> {
     let is_next = |rest: &str| rest.split_whitespace().next().is_some_and(|it| it.split('|').any(|it| it == word));
     PHRASES.iter().rfind(|row| row.0.strip_prefix(command).is_some_and(is_next)).map(|row| row.1)
 }
 
 /// `typed` and `meant` have the syntax of [`PHRASES`].
-pub fn substitute(line: &CommandLine, typed: &str, meant: &str) -> Option<Vec<OsString>> {
+pub(crate) fn substitute(line: &CommandLine, typed: &str, meant: &str) -> Option<Vec<OsString>> {
     let typed: Vec<&str> = typed.split(' ').collect();
     let patterns = typed.strip_prefix(line.path.as_slice())?;
     let (given, rest) = line.rest.split_at_checked(patterns.len())?;

@@ -45,7 +45,7 @@ const POSITIONAL_SYNONYMS: [(&str, &str); 6] = [
 /// Returns the new line, if the rule applies.
 type RewriteRule = fn(&CommandLine) -> Option<Vec<OsString>>;
 
-pub fn expand(root: &Command, typed: &[OsString]) -> Vec<OsString> {
+pub(crate) fn expand(root: &Command, typed: &[OsString]) -> Vec<OsString> {
     // One phrase can lead to another: `security group rule list`.
     let rules: [RewriteRule; 8] =
         [noun_and_verb, phrases::rewrite, phrases::rewrite, rename, flags, devices, none_values, named_positionals];
@@ -56,7 +56,7 @@ pub fn expand(root: &Command, typed: &[OsString]) -> Vec<OsString> {
 }
 
 /// `vm get` and `storage status`. Not a rule of [`expand`], because a line that is being completed lacks its name too.
-pub fn list_without_name(line: &CommandLine) -> Option<Vec<OsString>> {
+pub(crate) fn list_without_name(line: &CommandLine) -> Option<Vec<OsString>> {
     let [noun, "show"] = line.path[..] else { return None };
     line.root.find_subcommand(noun)?.find_subcommand("list")?;
     let is_bare = line.arguments().iter().all(|it| it.definition.is_some_and(clap::Arg::is_global_set));

@@ -12,7 +12,7 @@ use super::{phrases, visible_subcommands};
 const ADD_NIC: &str = "to add a NIC, use 'quorate vm hotplug VM --nic id=net1,network=NETWORK'";
 
 /// Replaces clap's suggestion, which is based on spelling and may be destructive: `reset` for `resize`.
-pub fn add(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::Error {
+pub(crate) fn add(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::Error {
     let typed = match error.kind() {
         ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand),
         ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg),

@@ -9,16 +9,16 @@ use clap::{Arg, ArgAction, Command, CommandFactory};
 use super::{aliases, waiting};
 use crate::args::Cli;
 
-pub fn command() -> Command {
+pub(crate) fn command() -> Command {
     with_conventions(Cli::command(), "", &|_| true)
 }
 
 /// A tree that is complete only for the commands whose names or aliases are among `words`.
-pub fn partial(words: &[OsString]) -> Command {
+pub(crate) fn partial(words: &[OsString]) -> Command {
     with_conventions(Cli::command(), "", &|name| words.iter().any(|word| word == name))
 }
 
-pub fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+pub(crate) fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|child| !child.is_hide_set() && child.get_name() != "help")
 }
 

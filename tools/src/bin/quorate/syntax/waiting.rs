@@ -84,7 +84,7 @@ const NO_WAIT: &str = "no_wait";
 /// Differs from the ID of a command's own `--timeout`, which must not limit its storage jobs.
 const TIMEOUT: &str = "wait_timeout";
 
-pub fn add_options(command: Command, path: &str) -> Command {
+pub(crate) fn add_options(command: Command, path: &str) -> Command {
     let Some(&(_, kind, default_timeout)) = COMMANDS.iter().find(|row| row.0 == path) else { return command };
     let has_own_timeout = find_option(&command, "--timeout").is_some();
     let timeout_id = if has_own_timeout { "timeout" } else { TIMEOUT };
@@ -109,7 +109,7 @@ pub fn add_options(command: Command, path: &str) -> Command {
 }
 
 /// A timeout without a unit is in seconds, as in `qm`, `virsh` and `timeout`. Other durations have no customary unit.
-pub fn with_seconds(option: Arg) -> Arg {
+pub(crate) fn with_seconds(option: Arg) -> Arg {
     if !matches!(option.get_long(), Some("timeout" | "boot-timeout")) {
         return option;
     }
@@ -121,14 +121,14 @@ pub fn with_seconds(option: Arg) -> Arg {
 
 /// The values of the options that [`add_options`] has added.
 #[derive(Debug, Clone, Copy)]
-pub struct WaitOptions {
+pub(crate) struct WaitOptions {
     pub no_wait: bool,
     /// The limit of each wait of the command, if it has one.
     pub timeout: Option<Duration>,
 }
 
 impl WaitOptions {
-    pub fn of(matches: &ArgMatches) -> WaitOptions {
+    pub(crate) fn of(matches: &ArgMatches) -> WaitOptions {
         match matches.subcommand() {
             Some((_, child)) => WaitOptions::of(child),
             None => WaitOptions {

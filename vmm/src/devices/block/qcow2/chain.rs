@@ -67,7 +67,7 @@ pub(in crate::devices::block) struct Checked {
 
 impl Checked {
     /// Also repairs the refcounts of a top that will be written.
-    pub fn new(layers: Vec<Layer>, is_read_only: bool) -> Result<Self, ImageError> {
+    pub(crate) fn new(layers: Vec<Layer>, is_read_only: bool) -> Result<Self, ImageError> {
         Self::check(layers, is_read_only, false)
     }
 
@@ -102,12 +102,12 @@ impl Checked {
         self.layers[0].metadata.as_ref().expect("`new` accepts only a qcow2 top")
     }
 
-    pub fn header(&self) -> &Header {
+    pub(crate) fn header(&self) -> &Header {
         &self.top().header
     }
 
     /// The largest O_DIRECT alignment of any layer.
-    pub fn alignment(&self) -> Option<usize> {
+    pub(crate) fn alignment(&self) -> Option<usize> {
         self.layers.iter().filter_map(|layer| layer.file.alignment()).max()
     }
 }

@@ -28,7 +28,7 @@ enum Step {
 
 /// The operations on the file, in order. Nothing is recorded before [`start`](Self::start).
 #[derive(Debug, Default)]
-pub struct Journal(Mutex<Option<Vec<Step>>>);
+pub(crate) struct Journal(Mutex<Option<Vec<Step>>>);
 
 impl Journal {
     fn start(&self) {
@@ -49,21 +49,21 @@ impl Journal {
         }
     }
 
-    pub fn wrote(&self, list: &[libc::iovec], offset: u64) {
+    pub(crate) fn wrote(&self, list: &[libc::iovec], offset: u64) {
         // SAFETY: the caller's buffers, whose request has not completed yet.
         let parts = list.iter().map(|p| unsafe { std::slice::from_raw_parts(p.iov_base.cast::<u8>(), p.iov_len) });
         self.push(|| Step::Write { offset, bytes: parts.flatten().copied().collect() });
     }
 
-    pub fn zeroed(&self, offset: u64, len: u64) {
+    pub(crate) fn zeroed(&self, offset: u64, len: u64) {
         self.push(|| Step::Zero { offset, len });
     }
 
-    pub fn extended(&self, end: u64) {
+    pub(crate) fn extended(&self, end: u64) {
         self.push(|| Step::Extend { end });
     }
 
-    pub fn synced(&self) {
+    pub(crate) fn synced(&self) {
         self.push(|| Step::Sync);
     }
 }

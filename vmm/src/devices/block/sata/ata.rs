@@ -4,63 +4,63 @@ use super::drive::Drive;
 use crate::devices::ahci::request::{CommandFis, FisKind};
 
 /// The unit of IDENTIFY data, log pages and TRIM range lists, whatever the sector size.
-pub const PAGE_BYTES: usize = 512;
+pub(crate) const PAGE_BYTES: usize = 512;
 /// The longest TRIM range list. Linux sends one logical sector, which can have 4096 bytes.
-pub const MAX_TRIM_PAGES: u16 = 8;
+pub(crate) const MAX_TRIM_PAGES: u16 = 8;
 /// The most sectors per data block of READ MULTIPLE and WRITE MULTIPLE.
-pub const MAX_MULTIPLE: u8 = 16;
+pub(crate) const MAX_MULTIPLE: u8 = 16;
 
 /// Bits of the error register.
-pub mod error {
-    pub const ABORTED: u8 = 1 << 2;
-    pub const ID_NOT_FOUND: u8 = 1 << 4;
-    pub const UNCORRECTABLE: u8 = 1 << 6;
+pub(crate) mod error {
+    pub(crate) const ABORTED: u8 = 1 << 2;
+    pub(crate) const ID_NOT_FOUND: u8 = 1 << 4;
+    pub(crate) const UNCORRECTABLE: u8 = 1 << 6;
 }
 
 mod opcode {
-    pub const DATA_SET_MANAGEMENT: u8 = 0x06;
-    pub const READ_SECTORS: u8 = 0x20;
-    pub const READ_SECTORS_EXT: u8 = 0x24;
-    pub const READ_DMA_EXT: u8 = 0x25;
-    pub const READ_MULTIPLE_EXT: u8 = 0x29;
-    pub const READ_LOG_EXT: u8 = 0x2f;
-    pub const WRITE_SECTORS: u8 = 0x30;
-    pub const WRITE_SECTORS_EXT: u8 = 0x34;
-    pub const WRITE_DMA_EXT: u8 = 0x35;
-    pub const WRITE_MULTIPLE_EXT: u8 = 0x39;
-    pub const WRITE_DMA_FUA_EXT: u8 = 0x3d;
-    pub const READ_VERIFY: u8 = 0x40;
-    pub const READ_VERIFY_EXT: u8 = 0x42;
-    pub const READ_FPDMA_QUEUED: u8 = 0x60;
-    pub const WRITE_FPDMA_QUEUED: u8 = 0x61;
-    pub const EXECUTE_DIAGNOSTIC: u8 = 0x90;
-    pub const READ_MULTIPLE: u8 = 0xc4;
-    pub const WRITE_MULTIPLE: u8 = 0xc5;
-    pub const SET_MULTIPLE_MODE: u8 = 0xc6;
-    pub const READ_DMA: u8 = 0xc8;
-    pub const WRITE_DMA: u8 = 0xca;
-    pub const WRITE_MULTIPLE_FUA_EXT: u8 = 0xce;
-    pub const STANDBY_IMMEDIATE: u8 = 0xe0;
-    pub const IDLE_IMMEDIATE: u8 = 0xe1;
-    pub const STANDBY: u8 = 0xe2;
-    pub const IDLE: u8 = 0xe3;
-    pub const CHECK_POWER_MODE: u8 = 0xe5;
-    pub const SLEEP: u8 = 0xe6;
-    pub const FLUSH_CACHE: u8 = 0xe7;
-    pub const FLUSH_CACHE_EXT: u8 = 0xea;
-    pub const IDENTIFY_DEVICE: u8 = 0xec;
-    pub const SET_FEATURES: u8 = 0xef;
-    pub const SECURITY_FREEZE_LOCK: u8 = 0xf5;
+    pub(crate) const DATA_SET_MANAGEMENT: u8 = 0x06;
+    pub(crate) const READ_SECTORS: u8 = 0x20;
+    pub(crate) const READ_SECTORS_EXT: u8 = 0x24;
+    pub(crate) const READ_DMA_EXT: u8 = 0x25;
+    pub(crate) const READ_MULTIPLE_EXT: u8 = 0x29;
+    pub(crate) const READ_LOG_EXT: u8 = 0x2f;
+    pub(crate) const WRITE_SECTORS: u8 = 0x30;
+    pub(crate) const WRITE_SECTORS_EXT: u8 = 0x34;
+    pub(crate) const WRITE_DMA_EXT: u8 = 0x35;
+    pub(crate) const WRITE_MULTIPLE_EXT: u8 = 0x39;
+    pub(crate) const WRITE_DMA_FUA_EXT: u8 = 0x3d;
+    pub(crate) const READ_VERIFY: u8 = 0x40;
+    pub(crate) const READ_VERIFY_EXT: u8 = 0x42;
+    pub(crate) const READ_FPDMA_QUEUED: u8 = 0x60;
+    pub(crate) const WRITE_FPDMA_QUEUED: u8 = 0x61;
+    pub(crate) const EXECUTE_DIAGNOSTIC: u8 = 0x90;
+    pub(crate) const READ_MULTIPLE: u8 = 0xc4;
+    pub(crate) const WRITE_MULTIPLE: u8 = 0xc5;
+    pub(crate) const SET_MULTIPLE_MODE: u8 = 0xc6;
+    pub(crate) const READ_DMA: u8 = 0xc8;
+    pub(crate) const WRITE_DMA: u8 = 0xca;
+    pub(crate) const WRITE_MULTIPLE_FUA_EXT: u8 = 0xce;
+    pub(crate) const STANDBY_IMMEDIATE: u8 = 0xe0;
+    pub(crate) const IDLE_IMMEDIATE: u8 = 0xe1;
+    pub(crate) const STANDBY: u8 = 0xe2;
+    pub(crate) const IDLE: u8 = 0xe3;
+    pub(crate) const CHECK_POWER_MODE: u8 = 0xe5;
+    pub(crate) const SLEEP: u8 = 0xe6;
+    pub(crate) const FLUSH_CACHE: u8 = 0xe7;
+    pub(crate) const FLUSH_CACHE_EXT: u8 = 0xea;
+    pub(crate) const IDENTIFY_DEVICE: u8 = 0xec;
+    pub(crate) const SET_FEATURES: u8 = 0xef;
+    pub(crate) const SECURITY_FREEZE_LOCK: u8 = 0xf5;
 }
 
 /// Subcommands of SET FEATURES.
 mod feature {
-    pub const ENABLE_WRITE_CACHE: u8 = 0x02;
-    pub const SET_TRANSFER_MODE: u8 = 0x03;
-    pub const DISABLE_LOOK_AHEAD: u8 = 0x55;
-    pub const KEEP_SETTINGS: u8 = 0x66;
-    pub const DISABLE_WRITE_CACHE: u8 = 0x82;
-    pub const ENABLE_LOOK_AHEAD: u8 = 0xaa;
+    pub(crate) const ENABLE_WRITE_CACHE: u8 = 0x02;
+    pub(crate) const SET_TRANSFER_MODE: u8 = 0x03;
+    pub(crate) const DISABLE_LOOK_AHEAD: u8 = 0x55;
+    pub(crate) const KEEP_SETTINGS: u8 = 0x66;
+    pub(crate) const DISABLE_WRITE_CACHE: u8 = 0x82;
+    pub(crate) const ENABLE_LOOK_AHEAD: u8 = 0xaa;
 }
 
 /// A range of the disk, in bytes.
@@ -72,7 +72,7 @@ pub struct Extent {
 
 /// What a valid command does.
 #[derive(Debug, Clone, Copy)]
-pub enum Action {
+pub(crate) enum Action {
     Read { extent: Extent, is_pio: bool },
     Write { extent: Extent, is_fua: bool },
     Flush,
@@ -89,7 +89,7 @@ pub enum Action {
 
 impl CommandFis {
     /// Whether this is an NCQ command.
-    pub fn is_queued(&self) -> bool {
+    pub(crate) fn is_queued(&self) -> bool {
         matches!(self.kind(), FisKind::Command(opcode::READ_FPDMA_QUEUED | opcode::WRITE_FPDMA_QUEUED))
     }
 
@@ -124,7 +124,7 @@ impl CommandFis {
     }
 
     /// Decodes the command in `slot`. The error is the value of the error register.
-    pub fn decode(&self, slot: u8, drive: &Drive) -> Result<Action, u8> {
+    pub(crate) fn decode(&self, slot: u8, drive: &Drive) -> Result<Action, u8> {
         use opcode::*;
         const QUEUED_FUA: u8 = 1 << 7;
         const TRIM: u16 = 1;
@@ -193,7 +193,7 @@ fn set_features(subcommand: u8) -> Result<Action, u8> {
 }
 
 /// Decodes the range list of a TRIM command. Each entry has a 48-bit LBA and a 16-bit count; empty ones are padding.
-pub fn trim_extents(list: &[u8], drive: &Drive) -> Result<Vec<Extent>, u8> {
+pub(crate) fn trim_extents(list: &[u8], drive: &Drive) -> Result<Vec<Extent>, u8> {
     let entries = list.as_chunks::<8>().0.iter().map(|entry| u64::from_le_bytes(*entry));
     entries.filter(|entry| entry >> 48 != 0).map(|entry| drive.extent(entry & ((1 << 48) - 1), entry >> 48)).collect()
 }

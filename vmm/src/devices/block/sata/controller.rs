@@ -13,7 +13,7 @@ use crate::memory::GuestMemory;
 use crate::pci::config_space::ConfigSpace;
 use crate::sync::locked;
 
-pub struct Controller {
+pub(crate) struct Controller {
     /// The lock is never held during disk I/O.
     function: Mutex<AhciFunction<AtaDisk>>,
     /// The engine needs the memory of a request even if the function is detached right after returning that request.
@@ -51,25 +51,25 @@ impl Controller {
     }
 
     /// Returns the next request for the engine. The caller must hold a pass of the disk gate.
-    pub fn next_request(&self, disk: &Geometry) -> Option<Request> {
+    pub(crate) fn next_request(&self, disk: &Geometry) -> Option<Request> {
         self.update(|function| function.port_mut().next_request(&self.memory, disk))
     }
 
-    pub fn memory(&self) -> GuestMemory {
+    pub(crate) fn memory(&self) -> GuestMemory {
         self.memory.clone()
     }
 
     /// Reports the end of the request with this [`Request::head`].
-    pub fn complete(&self, head: u16, status: Status) {
+    pub(crate) fn complete(&self, head: u16, status: Status) {
         self.update(|function| function.port_mut().complete(&self.memory, head as u8, status));
     }
 
     /// Whether the engine must cancel all requests, and then call [`finish_cancellation`](Self::finish_cancellation).
-    pub fn is_canceling(&self) -> bool {
+    pub(crate) fn is_canceling(&self) -> bool {
         self.read(|function| function.port().is_canceling())
     }
 
-    pub fn is_attached(&self) -> bool {
+    pub(crate) fn is_attached(&self) -> bool {
         self.read(AhciFunction::is_attached)
     }
 
@@ -78,7 +78,7 @@ impl Controller {
         self.read(|function| (!function.port().is_canceling()).then(access))
     }
 
-    pub fn finish_cancellation(&self) {
+    pub(crate) fn finish_cancellation(&self) {
         self.update(|function| function.port_mut().finish_cancellation());
     }
 }

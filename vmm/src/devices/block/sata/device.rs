@@ -33,7 +33,7 @@ impl Disk for Link {
 }
 
 /// The PCI function of a SATA disk.
-pub struct Sata {
+pub(crate) struct Sata {
     pub(super) controller: Arc<Controller>,
     disk: Arc<dyn Disk>,
     qemu_identity: bool,
@@ -43,7 +43,7 @@ pub struct Sata {
 
 impl Sata {
     /// Creates the controller and attaches it to the disk's thread. `pin` is for drivers without MSI support.
-    pub fn attach(
+    pub(crate) fn attach(
         disk: &BlockHandle,
         qemu_identity: bool,
         memory: GuestMemory,

@@ -24,61 +24,61 @@ use crate::memory::GuestMemory;
 use crate::pci::PciFunction;
 use crate::sync::locked;
 
-pub const DISK_BYTES: u64 = 256 << 10;
-pub const MEMORY_BYTES: usize = 1 << 20;
+pub(crate) const DISK_BYTES: u64 = 256 << 10;
+pub(crate) const MEMORY_BYTES: usize = 1 << 20;
 
 /// Guest addresses of the driver's structures.
-pub const LIST: u64 = 0x1000;
-pub const RECEIVED: u64 = 0x2000;
-pub const TABLES: u64 = 0x4000;
-pub const BUFFER: u64 = 0x1_0000;
+pub(crate) const LIST: u64 = 0x1000;
+pub(crate) const RECEIVED: u64 = 0x2000;
+pub(crate) const TABLES: u64 = 0x4000;
+pub(crate) const BUFFER: u64 = 0x1_0000;
 
-pub const GHC: u64 = 0x04;
-pub const PX_IS: u64 = 0x110;
-pub const PX_CMD: u64 = 0x118;
-pub const PX_TFD: u64 = 0x120;
-pub const PX_SACT: u64 = 0x134;
-pub const PX_CI: u64 = 0x138;
+pub(crate) const GHC: u64 = 0x04;
+pub(crate) const PX_IS: u64 = 0x110;
+pub(crate) const PX_CMD: u64 = 0x118;
+pub(crate) const PX_TFD: u64 = 0x120;
+pub(crate) const PX_SACT: u64 = 0x134;
+pub(crate) const PX_CI: u64 = 0x138;
 
 /// A command FIS with a 48-bit LBA.
-pub fn command(opcode: u8, features: u16, lba: u64, count: u16) -> [u8; 16] {
+pub(crate) fn command(opcode: u8, features: u16, lba: u64, count: u16) -> [u8; 16] {
     let ([f0, f1], [c0, c1], l) = (features.to_le_bytes(), count.to_le_bytes(), lba.to_le_bytes());
     [0x27, 0x80, opcode, f0, l[0], l[1], l[2], 0x40, l[3], l[4], l[5], f1, c0, c1, 0, 0]
 }
 
-pub fn memory() -> GuestMemory {
+pub(crate) fn memory() -> GuestMemory {
     GuestMemory::from_ranges(&[(GuestAddress(0), MEMORY_BYTES)]).expect("anonymous memory is available")
 }
 
-pub struct Driver {
+pub(crate) struct Driver {
     pub sata: Sata,
     pub memory: GuestMemory,
 }
 
 impl Driver {
-    pub fn read(&self, register: u64) -> u32 {
+    pub(crate) fn read(&self, register: u64) -> u32 {
         let mut data = [0; 4];
         self.sata.bar_read(5, register, &mut data);
         u32::from_le_bytes(data)
     }
 
-    pub fn write(&self, register: u64, value: u32) {
+    pub(crate) fn write(&self, register: u64, value: u32) {
         self.sata.bar_write(5, register, &value.to_le_bytes());
     }
 
     /// Bytes outside guest memory are ignored.
-    pub fn put(&self, address: u64, bytes: &[u8]) {
+    pub(crate) fn put(&self, address: u64, bytes: &[u8]) {
         let _ = self.memory.write_slice(bytes, GuestAddress(address));
     }
 
-    pub fn get(&self, address: u64, len: usize) -> Vec<u8> {
+    pub(crate) fn get(&self, address: u64, len: usize) -> Vec<u8> {
         let mut bytes = vec![0; len];
         self.memory.read_slice(&mut bytes, GuestAddress(address)).expect("the range is guest memory");
         bytes
     }
 
     /// Enables bus mastering and interrupts, and restarts the port.
-    pub fn start(&self) {
+    pub(crate) fn start(&self) {
         self.sata.config_write(4, &[6, 0]);
         let addresses = [(0x100, LIST as u32), (0x104, 0), (0x108, RECEIVED as u32), (0x10c, 0)];
         let interrupts = [(PX_IS, u32::MAX), (0x114, u32::MAX), (GHC, 2)];
@@ -87,7 +87,7 @@ impl Driver {
         }
     }
 
-    pub fn issue(&self, slot: u8, fis: [u8; 16], buffers: &[(u64, u32)]) {
+    pub(crate) fn issue(&self, slot: u8, fis: [u8; 16], buffers: &[(u64, u32)]) {
         let table = TABLES + u64::from(slot) * 0x100;
         let header = [5 | (buffers.len() as u32) << 16, 0, table as u32, 0];
         self.put(LIST + u64::from(slot) * 32, header.map(u32::to_le_bytes).as_flattened());
@@ -104,7 +104,7 @@ impl Driver {
 }
 
 /// An image in memory. A request is executed when the engine reaps it, and cannot be canceled.
-pub struct Storage {
+pub(crate) struct Storage {
     pub file: File,
     pub is_hung: bool,
     /// The number of upcoming requests that fail.
@@ -116,7 +116,7 @@ pub struct Storage {
 
 struct StorageBackend(Arc<Mutex<Storage>>, EventFd);
 
-pub fn backend(storage: &Arc<Mutex<Storage>>) -> Box<dyn Backend> {
+pub(crate) fn backend(storage: &Arc<Mutex<Storage>>) -> Box<dyn Backend> {
     Box::new(StorageBackend(Arc::clone(storage), EventFd::new(EFD_NONBLOCK).expect("an eventfd is available")))
 }
 
@@ -181,7 +181,7 @@ impl Disk for Geometry {
     fn wake(&self) {}
 }
 
-pub struct Guest {
+pub(crate) struct Guest {
     pub driver: Driver,
     pub engine: Engine,
     pub gate: Arc<DiskGate>,
@@ -191,7 +191,7 @@ pub struct Guest {
 
 impl Guest {
     /// A guest with a started port. `settings` are the fields of a [`BlockConfig`] that differ from the default.
-    pub fn new(mut settings: serde_json::Value) -> Self {
+    pub(crate) fn new(mut settings: serde_json::Value) -> Self {
         for (field, value) in [("name", "sda"), ("path", "/disk"), ("bus", "sata"), ("serial", "QM00001")] {
             settings[field] = value.into();
         }
@@ -216,12 +216,12 @@ impl Guest {
     }
 
     /// One iteration of the disk thread.
-    pub fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         self.engine.reap(Duration::ZERO).and_then(|()| self.engine.serve(Duration::ZERO)).expect("there is no queue");
     }
 
     /// Runs until no request is in flight.
-    pub fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         locked(&self.storage).is_hung = false;
         self.step();
         while self.engine.in_flight() > 0 {
@@ -230,7 +230,7 @@ impl Guest {
     }
 
     /// Drains the disk, and continues on a new controller and engine.
-    pub fn migrate(&mut self) {
+    pub(crate) fn migrate(&mut self) {
         self.gate.hold();
         self.settle();
         let saved = self.driver.sata.save().expect("the state is JSON");
@@ -240,13 +240,13 @@ impl Guest {
     }
 
     /// Executes a command in slot 0, and returns the status and error registers.
-    pub fn run(&mut self, fis: [u8; 16], buffers: &[(u64, u32)]) -> u32 {
+    pub(crate) fn run(&mut self, fis: [u8; 16], buffers: &[(u64, u32)]) -> u32 {
         self.driver.issue(0, fis, buffers);
         self.settle();
         self.driver.read(PX_TFD)
     }
 
-    pub fn image(&self, offset: u64, len: usize) -> Vec<u8> {
+    pub(crate) fn image(&self, offset: u64, len: usize) -> Vec<u8> {
         let mut bytes = vec![0; len];
         locked(&self.storage).file.read_exact_at(&mut bytes, offset).expect("the range is in the image");
         bytes

@@ -40,7 +40,7 @@ struct SavedRegisters {
 }
 
 impl SavedSata {
-    pub fn capture(function: &AhciFunction<AtaDisk>) -> Self {
+    pub(crate) fn capture(function: &AhciFunction<AtaDisk>) -> Self {
         let port = function.port();
         let registers = SavedRegisters {
             is_interrupt_enabled: function.hba.interrupts_enabled,
@@ -62,7 +62,7 @@ impl SavedSata {
         Self { version: Version, config: function.space.save(), registers, drive: port.device.drive.clone() }
     }
 
-    pub fn restore(self, function: &mut AhciFunction<AtaDisk>) -> Result<(), PciError> {
+    pub(crate) fn restore(self, function: &mut AhciFunction<AtaDisk>) -> Result<(), PciError> {
         let Self { config, registers: saved, drive, .. } = self;
         function.restore(&config, saved.is_interrupt_enabled)?;
         let port = function.port_mut();

@@ -29,7 +29,7 @@ fn days_from_date(year: i64, month: u8, day: u8) -> i64 {
 }
 
 impl DateTime {
-    pub fn from_unix(seconds: i64) -> Self {
+    pub(crate) fn from_unix(seconds: i64) -> Self {
         let days = seconds.div_euclid(SECONDS_A_DAY) + 719_468;
         let rest = seconds.rem_euclid(SECONDS_A_DAY);
         let era = days.div_euclid(146_097);
@@ -49,14 +49,14 @@ impl DateTime {
         }
     }
 
-    pub fn to_unix(self) -> i64 {
+    pub(crate) fn to_unix(self) -> i64 {
         days_from_date(self.year, self.month, self.day) * SECONDS_A_DAY
             + i64::from(self.hour) * 3600
             + i64::from(self.minute) * 60
             + i64::from(self.second)
     }
 
-    pub fn is_in_calendar(self) -> bool {
+    pub(crate) fn is_in_calendar(self) -> bool {
         (-9999..=9999).contains(&self.year)
             && (1..=12).contains(&self.month)
             && (1..=31).contains(&self.day)
@@ -66,7 +66,7 @@ impl DateTime {
     }
 
     /// 1 is Sunday.
-    pub fn weekday(self) -> u8 {
+    pub(crate) fn weekday(self) -> u8 {
         let days = days_from_date(self.year, self.month, self.day);
         ((days + 4).rem_euclid(7) + 1) as u8
     }

@@ -13,16 +13,16 @@ use std::time::Duration;
 
 use super::calendar::SECONDS_A_DAY;
 
-pub const TICK: u8 = 1 << 6;
-pub const ALARM: u8 = 1 << 5;
-pub const SECOND: u8 = 1 << 4;
+pub(crate) const TICK: u8 = 1 << 6;
+pub(crate) const ALARM: u8 = 1 << 5;
+pub(crate) const SECOND: u8 = 1 << 4;
 /// All events.
-pub const EVENTS: u8 = TICK | ALARM | SECOND;
+pub(crate) const EVENTS: u8 = TICK | ALARM | SECOND;
 /// Register C: an enabled event is pending.
 const INTERRUPTS: u8 = 1 << 7;
 
 /// The crystal frequency. All times here are in its cycles, and tick periods are powers of two of them.
-pub const CRYSTAL_HZ: i64 = 32_768;
+pub(crate) const CRYSTAL_HZ: i64 = 32_768;
 /// Missed ticks are delivered for at most this many cycles. A guest that was paused for longer must reread the time
 /// anyway.
 const MAX_CATCH_UP_CYCLES: i64 = CRYSTAL_HZ;
@@ -35,7 +35,7 @@ const DIVIDER_COUNTS: u8 = 0b010 << 4;
 const RATE: u8 = 0b1111;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RtcInstant {
+pub(crate) struct RtcInstant {
     /// Crystal cycles since 1970, by the host's clock.
     pub beat: i64,
     /// Seconds since 1970, by the guest's clock.
@@ -44,7 +44,7 @@ pub struct RtcInstant {
 
 /// The guest's event settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EventSettings {
+pub(crate) struct EventSettings {
     pub status_a: u8,
     /// The interrupts enabled in register B.
     pub interrupting: u8,
@@ -73,7 +73,7 @@ impl EventSettings {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Events {
+pub(crate) struct Events {
     /// The unread events.
     happened: u8,
     /// The times up to which ticks and seconds have been processed.
@@ -86,7 +86,7 @@ pub struct Events {
 
 impl Events {
     /// `happened` holds the unread events.
-    pub fn new(now: RtcInstant, happened: u8) -> Self {
+    pub(crate) fn new(now: RtcInstant, happened: u8) -> Self {
         Self {
             happened: happened & EVENTS,
             ticked: now.beat,
@@ -96,28 +96,28 @@ impl Events {
         }
     }
 
-    pub fn happened(&self) -> u8 {
+    pub(crate) fn happened(&self) -> u8 {
         self.happened
     }
 
     /// Whether the interrupt line is asserted.
-    pub fn interrupt(&self, settings: &EventSettings) -> bool {
+    pub(crate) fn interrupt(&self, settings: &EventSettings) -> bool {
         self.happened & settings.interrupting & EVENTS != 0
     }
 
     /// The guest reads register C.
-    pub fn take(&mut self, settings: &EventSettings) -> u8 {
+    pub(crate) fn take(&mut self, settings: &EventSettings) -> u8 {
         let interrupts = if self.interrupt(settings) { INTERRUPTS } else { 0 };
         std::mem::take(&mut self.happened) | interrupts
     }
 
     /// Restarts counting at `now`, because a new time or alarm setting does not apply to the past.
-    pub fn resume_from(&mut self, now: RtcInstant) {
+    pub(crate) fn resume_from(&mut self, now: RtcInstant) {
         (self.ticked, self.second) = (now.beat, now.second);
     }
 
     /// Records the events up to `now`.
-    pub fn advance(&mut self, now: RtcInstant, settings: &EventSettings) {
+    pub(crate) fn advance(&mut self, now: RtcInstant, settings: &EventSettings) {
         self.tick(now.beat, settings);
         let passed = now.second - self.second;
         self.second = now.second;
@@ -157,7 +157,7 @@ impl Events {
     }
 
     /// The time until the next interrupt. `None` if there is none, or if the guest must read register C first.
-    pub fn next(&self, now: RtcInstant, settings: &EventSettings) -> Option<Duration> {
+    pub(crate) fn next(&self, now: RtcInstant, settings: &EventSettings) -> Option<Duration> {
         if self.interrupt(settings) || !settings.counts() {
             return None;
         }

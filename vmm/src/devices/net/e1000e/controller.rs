@@ -54,7 +54,7 @@ const DEFAULTS: [(u32, u32); 11] = [
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Controller {
+pub(crate) struct Controller {
     pub registers: Registers,
     pub interrupts: Interrupts,
     /// The latest offload context of each transmit queue.
@@ -77,7 +77,7 @@ fn has_no_context(queues: &[ContextsByKind; 2]) -> bool {
 }
 
 impl Controller {
-    pub fn new(mac: MacAddr, is_version_3: bool, link_up: bool) -> Self {
+    pub(crate) fn new(mac: MacAddr, is_version_3: bool, link_up: bool) -> Self {
         let mut registers = Registers::default();
         for (offset, value) in DEFAULTS {
             registers.set(offset, value);
@@ -89,13 +89,13 @@ impl Controller {
         Self { registers, interrupts, contexts, contexts_by_kind, is_version_3, mac, link_up, phy, renegotiated: false }
     }
 
-    pub fn set_link(&mut self, up: bool) {
+    pub(crate) fn set_link(&mut self, up: bool) {
         if std::mem::replace(&mut self.link_up, up) != up {
             self.interrupts.raise(LSC);
         }
     }
 
-    pub fn read(&mut self, offset: u32, is_msix: bool) -> u32 {
+    pub(crate) fn read(&mut self, offset: u32, is_msix: bool) -> u32 {
         let stored = self.registers.get(offset);
         let bit_if = |condition: bool, bit: u32| if condition { bit } else { 0 };
         match offset {
@@ -124,7 +124,7 @@ impl Controller {
         }
     }
 
-    pub fn write(&mut self, offset: u32, value: u32, is_msix: bool) {
+    pub(crate) fn write(&mut self, offset: u32, value: u32, is_msix: bool) {
         match offset {
             CTRL => self.write_control(value),
             CTRL_EXT => self.registers.set(CTRL_EXT, value & !CTRL_EXT_SELF_CLEARING),

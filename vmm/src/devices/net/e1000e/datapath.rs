@@ -21,7 +21,7 @@ use crate::sync::locked;
 /// Maximum frames per pass and direction.
 const FRAMES_PER_PASS: usize = 64;
 
-pub struct Datapath {
+pub(crate) struct Datapath {
     /// Weak, so that removing the device frees its interrupt vectors.
     function: Weak<Mutex<Function>>,
     memory: GuestMemory,
@@ -56,7 +56,7 @@ impl EmulatedNic for Datapath {
 }
 
 impl Datapath {
-    pub fn new(function: Weak<Mutex<Function>>, memory: GuestMemory) -> Self {
+    pub(crate) fn new(function: Weak<Mutex<Function>>, memory: GuestMemory) -> Self {
         let incoming = vec![0; MAX_LONG_BYTES + 1];
         Self { function, memory, outgoing: Vec::new(), unsent: None, next_queue: 0, incoming, unstored: None }
     }

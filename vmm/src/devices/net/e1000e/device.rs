@@ -24,12 +24,12 @@ use crate::sync::locked;
 const DOORBELLS: [u32; 6] = [TX_RINGS[0] + RING_TAIL, TX_RINGS[1] + RING_TAIL, RX_RING + RING_TAIL, TCTL, RCTL, CTRL];
 
 /// A NIC whose thread runs, before it is connected to a machine.
-pub struct Unconnected {
+pub(crate) struct Unconnected {
     config: NetConfig,
     link: Arc<Link>,
 }
 
-pub struct E1000e {
+pub(crate) struct E1000e {
     config: NetConfig,
     function: Arc<Mutex<Function>>,
     /// `None` if a test runs the datapath on its own thread.
@@ -46,14 +46,18 @@ struct SavedE1000e {
 
 impl Unconnected {
     /// Starts the NIC's thread. The tap's offloads must be off. Frames pass only while `gate` is open.
-    pub fn open(config: NetConfig, tap: Box<dyn Tap>, gate: Arc<RunGate>) -> Result<(Self, Arc<NetHandle>), NetError> {
+    pub(crate) fn open(
+        config: NetConfig,
+        tap: Box<dyn Tap>,
+        gate: Arc<RunGate>,
+    ) -> Result<(Self, Arc<NetHandle>), NetError> {
         let link = thread::start(&config.name, tap, None, gate)?;
         let handle = Arc::new(NetHandle { config: config.clone(), link: Arc::clone(&link) });
         Ok((Self { config, link }, handle))
     }
 
     /// Creates the PCI function. `pin` is its INTx line, if the machine has any.
-    pub fn connect(
+    pub(crate) fn connect(
         self,
         is_version_3: bool,
         memory: GuestMemory,

@@ -4,17 +4,17 @@ use super::registers::*;
 
 const RECEIVE_ADDRESSES: u32 = 16;
 /// The offset of the EtherType, or of the VLAN tag that precedes it.
-pub const TYPE_OFFSET: usize = 12;
-pub const TAG_BYTES: usize = 4;
+pub(crate) const TYPE_OFFSET: usize = 12;
+pub(crate) const TAG_BYTES: usize = 4;
 
 /// The tag control information of a VLAN frame.
-pub fn vlan_tag(registers: &Registers, frame: &[u8]) -> Option<u16> {
+pub(crate) fn vlan_tag(registers: &Registers, frame: &[u8]) -> Option<u16> {
     let [a, b, c, d] = *frame.get(TYPE_OFFSET..)?.first_chunk::<TAG_BYTES>()?;
     (u16::from_be_bytes([a, b]) == registers.get(VET) as u16).then_some(u16::from_be_bytes([c, d]))
 }
 
 /// Whether the driver wants this frame.
-pub fn accepts(registers: &Registers, frame: &[u8]) -> bool {
+pub(crate) fn accepts(registers: &Registers, frame: &[u8]) -> bool {
     let Some(&[a, b, c, d, e, f]) = frame.first_chunk::<6>() else {
         return false;
     };

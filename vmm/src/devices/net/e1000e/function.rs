@@ -17,9 +17,9 @@ use crate::pci::{Bar, BarKind, PciError, express};
 
 const IDENTITY: Identity =
     Identity { vendor: VENDOR_ID, device: DEVICE_ID, revision: 0, class: [2, 0, 0], subsystem: None };
-pub const REGISTER_BAR: Bar = Bar { index: 0, kind: BarKind::Memory32, size: 128 << 10 };
+pub(crate) const REGISTER_BAR: Bar = Bar { index: 0, kind: BarKind::Memory32, size: 128 << 10 };
 /// FreeBSD expects the MSI-X table in this BAR.
-pub const MSIX_BAR: Bar = Bar { index: 3, kind: BarKind::Memory32, size: 16 << 10 };
+pub(crate) const MSIX_BAR: Bar = Bar { index: 3, kind: BarKind::Memory32, size: 16 << 10 };
 const MSIX_PENDING: u64 = 0x2000;
 
 const POWER_CAPABILITY_ID: u8 = 0x01;
@@ -30,7 +30,7 @@ const POWER_STATE: u16 = 0b11;
 /// Device Serial Number, version 1, as the only extended capability.
 const SERIAL_NUMBER_HEADER: [u8; 4] = [0x03, 0, 0x01, 0];
 
-pub struct Function {
+pub(crate) struct Function {
     pub space: ConfigSpace,
     pub controller: Controller,
     msi: Msi,
@@ -46,14 +46,19 @@ pub struct Function {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SavedFunction {
+pub(crate) struct SavedFunction {
     config: SavedConfigSpace,
     msix: SavedMsix,
     controller: Controller,
 }
 
 impl Function {
-    pub fn new(mac: MacAddr, is_version_3: bool, sink: &dyn MsiSink, pin: Option<Pin>) -> Result<Self, PciError> {
+    pub(crate) fn new(
+        mac: MacAddr,
+        is_version_3: bool,
+        sink: &dyn MsiSink,
+        pin: Option<Pin>,
+    ) -> Result<Self, PciError> {
         let mut space =
             ConfigSpace::endpoint(Identity { subsystem: Some(nvm::subsystem(mac, is_version_3)), ..IDENTITY });
         space.add_bar(REGISTER_BAR);
@@ -88,11 +93,11 @@ impl Function {
         is_in_d0 && self.space.u16(register::COMMAND) & command::BUS_MASTER != 0
     }
 
-    pub fn allows_dma(&self) -> bool {
+    pub(crate) fn allows_dma(&self) -> bool {
         self.is_bus_master() && !self.controller.registers.has(CTRL, CTRL_GIO_MASTER_DISABLE)
     }
 
-    pub fn config_read(&self, register: u16, data: &mut [u8]) {
+    pub(crate) fn config_read(&self, register: u16, data: &mut [u8]) {
         match register.checked_sub(CONFIG_BYTES as u16).filter(|_| self.controller.is_version_3) {
             // Windows identifies the adapter, and so its static addresses, by this serial number.
             Some(offset) => {
@@ -104,7 +109,7 @@ impl Function {
         }
     }
 
-    pub fn config_write(&mut self, register: u16, data: &[u8]) {
+    pub(crate) fn config_write(&mut self, register: u16, data: &[u8]) {
         // The reset bit is a command in the high byte of the device control register, and is never stored.
         let high_byte = (self.device_control + 1).checked_sub(register).and_then(|at| data.get(usize::from(at)));
         if high_byte.is_some_and(|byte| u16::from(*byte) << 8 & express::INITIATE_FUNCTION_RESET != 0) {
@@ -116,7 +121,7 @@ impl Function {
         self.deliver_interrupts();
     }
 
-    pub fn bar_read(&mut self, bar: u8, offset: u64, data: &mut [u8]) {
+    pub(crate) fn bar_read(&mut self, bar: u8, offset: u64, data: &mut [u8]) {
         if bar == MSIX_BAR.index {
             return match offset.checked_sub(MSIX_PENDING) {
                 Some(offset) => self.msix.pending_read(offset, data),
@@ -131,7 +136,7 @@ impl Function {
     }
 
     /// Like the hardware, ignores writes to a part of a register.
-    pub fn bar_write(&mut self, bar: u8, offset: u64, data: &[u8]) {
+    pub(crate) fn bar_write(&mut self, bar: u8, offset: u64, data: &[u8]) {
         if bar == MSIX_BAR.index {
             return self.msix.table_write(offset, data);
         }
@@ -144,7 +149,7 @@ impl Function {
     }
 
     /// Sends the messages that are due, and sets the INTx level. The guest must be running.
-    pub fn deliver_interrupts(&mut self) {
+    pub(crate) fn deliver_interrupts(&mut self) {
         self.update_line();
         if !self.is_bus_master() {
             return;
@@ -170,7 +175,7 @@ impl Function {
         pin.hold(is_pending && self.space.u16(register::COMMAND) & command::INTX_DISABLE == 0);
     }
 
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.space.reset();
         self.msi.follow(&self.space);
         self.msix.reset();
@@ -178,7 +183,7 @@ impl Function {
         self.update_line();
     }
 
-    pub fn save(&self) -> SavedFunction {
+    pub(crate) fn save(&self) -> SavedFunction {
         let mut controller = self.controller.clone();
         if !controller.is_version_3 {
             // Released VMMs, to which such a guest may migrate, reject this field.
@@ -187,7 +192,7 @@ impl Function {
         SavedFunction { config: self.space.save(), msix: self.msix.save(), controller }
     }
 
-    pub fn restore(&mut self, mut saved: SavedFunction) -> Result<(), PciError> {
+    pub(crate) fn restore(&mut self, mut saved: SavedFunction) -> Result<(), PciError> {
         if let Some(offset) = saved.controller.registers.unknown_offset() {
             return Err(PciError::Device(format!("an e1000e NIC has no register at offset {offset:#x}")));
         }

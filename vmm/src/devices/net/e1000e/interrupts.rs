@@ -4,27 +4,27 @@ use serde::{Deserialize, Serialize};
 
 use super::registers::*;
 
-pub const TXDW: u32 = 1 << 0;
-pub const TXQE: u32 = 1 << 1;
-pub const LSC: u32 = 1 << 2;
-pub const RXDMT0: u32 = 1 << 4;
-pub const RXT0: u32 = 1 << 7;
-pub const MDAC: u32 = 1 << 9;
-pub const RXQ0: u32 = 1 << 20;
-pub const TXQ: [u32; 2] = [1 << 22, 1 << 23];
-pub const OTHER: u32 = 1 << 24;
+pub(crate) const TXDW: u32 = 1 << 0;
+pub(crate) const TXQE: u32 = 1 << 1;
+pub(crate) const LSC: u32 = 1 << 2;
+pub(crate) const RXDMT0: u32 = 1 << 4;
+pub(crate) const RXT0: u32 = 1 << 7;
+pub(crate) const MDAC: u32 = 1 << 9;
+pub(crate) const RXQ0: u32 = 1 << 20;
+pub(crate) const TXQ: [u32; 2] = [1 << 22, 1 << 23];
+pub(crate) const OTHER: u32 = 1 << 24;
 const INT_ASSERTED: u32 = 1 << 31;
 
 /// The causes that [`OTHER`] summarizes: LSC, RXO, MDAC, SRPD, ACK and MNG.
 const OTHER_CAUSES: u32 = LSC | 1 << 6 | MDAC | 0b111 << 16;
 /// The four queues and [`OTHER`], in the order of their IVAR entries. They exist only with MSI-X.
 const MSIX_CAUSES: u32 = 0b11111 * RXQ0;
-pub const MSIX_VECTORS: u16 = 5;
+pub(crate) const MSIX_VECTORS: u16 = 5;
 const IVAR_VALID: u32 = 1 << 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Interrupts {
+pub(crate) struct Interrupts {
     causes: u32,
     enabled: u32,
     /// The pending causes for which a message was sent. Not saved, because a message in flight is lost in a migration.
@@ -33,34 +33,34 @@ pub struct Interrupts {
 }
 
 impl Interrupts {
-    pub fn raise(&mut self, causes: u32) {
+    pub(crate) fn raise(&mut self, causes: u32) {
         self.causes |= causes & !INT_ASSERTED;
         if causes & OTHER_CAUSES != 0 {
             self.causes |= OTHER;
         }
     }
 
-    pub fn enabled(&self) -> u32 {
+    pub(crate) fn enabled(&self) -> u32 {
         self.enabled
     }
 
-    pub fn enable(&mut self, causes: u32) {
+    pub(crate) fn enable(&mut self, causes: u32) {
         self.enabled |= causes & !INT_ASSERTED;
     }
 
-    pub fn disable(&mut self, causes: u32) {
+    pub(crate) fn disable(&mut self, causes: u32) {
         self.enabled &= !causes;
     }
 
     /// The value of ICR, without the side effects of reading it.
-    pub fn peek(&self, is_msix: bool) -> u32 {
+    pub(crate) fn peek(&self, is_msix: bool) -> u32 {
         let causes = if is_msix { self.causes } else { self.causes & !MSIX_CAUSES };
         // Drivers ignore a value without INT_ASSERTED. A read clears masked causes too, so it is set for those as well.
         if causes == 0 { 0 } else { causes | INT_ASSERTED }
     }
 
     /// Reads ICR, which acknowledges the causes.
-    pub fn read(&mut self, registers: &Registers, is_msix: bool) -> u32 {
+    pub(crate) fn read(&mut self, registers: &Registers, is_msix: bool) -> u32 {
         let value = self.peek(is_msix);
         self.auto_mask(registers, is_msix);
         // A queue whose message clears its cause must still get that message.
@@ -69,7 +69,7 @@ impl Interrupts {
     }
 
     /// Writes ICR, which acknowledges the given causes.
-    pub fn acknowledge(&mut self, causes: u32, registers: &Registers, is_msix: bool) {
+    pub(crate) fn acknowledge(&mut self, causes: u32, registers: &Registers, is_msix: bool) {
         self.auto_mask(registers, is_msix);
         // Windows acknowledges only the summary bit.
         let summarized = if is_msix && causes & OTHER != 0 { OTHER_CAUSES } else { 0 };
@@ -83,17 +83,17 @@ impl Interrupts {
     }
 
     /// The level of the INTx line.
-    pub fn is_asserted(&self) -> bool {
+    pub(crate) fn is_asserted(&self) -> bool {
         self.causes & self.enabled & !MSIX_CAUSES != 0
     }
 
     /// Whether an MSI message is due.
-    pub fn take_msi(&mut self) -> bool {
+    pub(crate) fn take_msi(&mut self) -> bool {
         self.take_new(!MSIX_CAUSES) != 0
     }
 
     /// The bitmap of MSI-X vectors that are due. Sending them clears (EIAC) and masks (IAM) their causes.
-    pub fn take_msix(&mut self, registers: &Registers) -> u8 {
+    pub(crate) fn take_msix(&mut self, registers: &Registers) -> u8 {
         let new = self.take_new(MSIX_CAUSES);
         if new == 0 {
             return 0;
@@ -113,7 +113,7 @@ impl Interrupts {
 }
 
 /// The bitmap of MSI-X vectors to which IVAR assigns any of `causes`.
-pub fn vectors_of(causes: u32, registers: &Registers) -> u8 {
+pub(crate) fn vectors_of(causes: u32, registers: &Registers) -> u8 {
     let entries = (0..MSIX_VECTORS).filter(|n| causes & (RXQ0 << n) != 0).map(|n| registers.get(IVAR) >> (4 * n));
     entries.filter(|entry| entry & IVAR_VALID != 0).fold(0, |vectors, entry| vectors | 1 << (entry & 7))
 }

@@ -2,8 +2,8 @@
 
 use pnet_base::MacAddr;
 
-pub const VENDOR_ID: u16 = 0x8086;
-pub const DEVICE_ID: u16 = 0x10d3;
+pub(crate) const VENDOR_ID: u16 = 0x8086;
+pub(crate) const DEVICE_ID: u16 = 0x10d3;
 
 const WORDS: usize = 64;
 /// The sum of all words, which the last word adjusts.
@@ -15,13 +15,13 @@ const VMWARE_SUBSYSTEM: (u16, u16) = (0x15ad, 0x07d0);
 const QEMU_SUBSYSTEM: (u16, u16) = (VENDOR_ID, 0);
 
 /// The subsystem vendor and ID that an imported guest knows. Its MAC address shows which hypervisor it came from.
-pub fn subsystem(mac: MacAddr, is_version_3: bool) -> (u16, u16) {
+pub(crate) fn subsystem(mac: MacAddr, is_version_3: bool) -> (u16, u16) {
     let is_from_vmware = VMWARE_MAC_PREFIXES.iter().any(|prefix| mac.octets().starts_with(prefix));
     if is_version_3 && is_from_vmware { VMWARE_SUBSYSTEM } else { QEMU_SUBSYSTEM }
 }
 
 /// Returns the word at `address`.
-pub fn word(mac: MacAddr, is_version_3: bool, address: usize) -> u16 {
+pub(crate) fn word(mac: MacAddr, is_version_3: bool, address: usize) -> u16 {
     let mut words = [0; WORDS];
     for (word, bytes) in words.iter_mut().zip(mac.octets().as_chunks::<2>().0) {
         *word = u16::from_le_bytes(*bytes);

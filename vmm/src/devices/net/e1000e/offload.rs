@@ -11,7 +11,7 @@ use super::ring::Entry;
 use crate::devices::net::header::FrameHeader;
 
 /// The minimum Ethernet frame size, without the CRC.
-pub const PADDED_BYTES: usize = 60;
+pub(crate) const PADDED_BYTES: usize = 60;
 
 const ETHERTYPE_IPV4: u16 = 0x0800;
 const ETHERTYPE_IPV6: u16 = 0x86dd;
@@ -32,7 +32,7 @@ const TUCMD_TCP: u8 = 1 << 0;
 /// The fields of a context descriptor that cannot be derived from the frame. Offsets are from the start of the frame.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Context {
+pub(crate) struct Context {
     ip_start: u8,
     transport_start: u8,
     transport_checksum: u8,
@@ -45,14 +45,14 @@ pub struct Context {
 /// A queue's last context of each kind. FreeBSD reuses its checksum context after a segmentation context.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ContextsByKind {
+pub(crate) struct ContextsByKind {
     pub checksum: Option<Context>,
     pub segmentation: Option<Context>,
 }
 
 impl Context {
     /// Whether the frame has a TCP header exactly where this context expects one.
-    pub fn matches_tcp(&self, frame: &[u8]) -> bool {
+    pub(crate) fn matches_tcp(&self, frame: &[u8]) -> bool {
         let Some((ethertype, ip_start)) = network_header(frame) else { return false };
         let ip = frame.get(ip_start..self.transport_start.into()).unwrap_or_default();
         let protocol = match (ethertype, ip.first()) {
@@ -63,7 +63,7 @@ impl Context {
         self.is_tcp && protocol == Some(&PROTOCOL_TCP)
     }
 
-    pub fn decode(entry: &Entry) -> Self {
+    pub(crate) fn decode(entry: &Entry) -> Self {
         Self {
             ip_start: entry[0],
             transport_start: entry[4],
@@ -75,11 +75,11 @@ impl Context {
     }
 
     /// Leaves a frame without an IPv4 header unchanged, because only that header has a checksum.
-    pub fn insert_ip_checksum(&self, frame: &mut [u8]) {
+    pub(crate) fn insert_ip_checksum(&self, frame: &mut [u8]) {
         let _ = frame.get_mut(self.ip_start.into()..).and_then(insert_ipv4_checksum);
     }
 
-    pub fn insert_transport_checksum(&self, frame: &mut [u8]) -> Option<()> {
+    pub(crate) fn insert_transport_checksum(&self, frame: &mut [u8]) -> Option<()> {
         insert_checksum(frame, self.transport_start, self.transport_checksum, self.transport_last)
     }
 
@@ -87,7 +87,7 @@ impl Context {
     ///
     /// Drivers leave the IP length undefined and omit the length from the pseudo-header checksum, because the hardware
     /// fills them in for each segment. The host kernel expects both to describe the whole frame.
-    pub fn prepare_segmentation(&self, frame: &mut [u8]) -> Option<FrameHeader> {
+    pub(crate) fn prepare_segmentation(&self, frame: &mut [u8]) -> Option<FrameHeader> {
         let (ethertype, ip_start) = network_header(frame)?;
         let tcp_start = usize::from(self.transport_start);
         let (before, tcp) = frame.split_at_mut_checked(tcp_start)?;
@@ -126,7 +126,7 @@ impl Context {
 
 /// Stores the checksum of the bytes from `start` to `last` (0: the end) at `field`, where the driver has put the
 /// pseudo-header checksum. Returns `None` if an offset is outside the frame.
-pub fn insert_checksum(frame: &mut [u8], start: u8, field: u8, last: u16) -> Option<()> {
+pub(crate) fn insert_checksum(frame: &mut [u8], start: u8, field: u8, last: u16) -> Option<()> {
     let end = if last == 0 { frame.len() } else { frame.len().min(usize::from(last) + 1) };
     let checksum = !sum(frame.get(start.into()..end)?);
     // In UDP, zero means "no checksum". The other form of zero is valid for TCP too.

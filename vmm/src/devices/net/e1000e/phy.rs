@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The PHY's address on the MDIO bus.
-pub const ADDRESS: u32 = 1;
+pub(crate) const ADDRESS: u32 = 1;
 
 const CONTROL: usize = 0;
 const STATUS: usize = 1;
@@ -27,7 +27,7 @@ const OEM_RESTART_NEGOTIATION: u16 = 1 << 10;
 
 /// The registers of page 0. The other pages tune analog parts and LEDs, and read as zero.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Phy([u16; 32]);
+pub(crate) struct Phy([u16; 32]);
 
 impl Default for Phy {
     fn default() -> Self {
@@ -45,7 +45,7 @@ impl Default for Phy {
 
 impl Phy {
     /// `register` is below 32.
-    pub fn read(&self, register: usize, link_up: bool) -> u16 {
+    pub(crate) fn read(&self, register: usize, link_up: bool) -> u16 {
         let with_link = |bits| if link_up { bits } else { 0 };
         match register {
             _ if self.is_on_other_page(register) => 0,
@@ -66,7 +66,7 @@ impl Phy {
     }
 
     /// `register` is below 32. Returns whether the write renegotiates the link.
-    pub fn write(&mut self, register: usize, value: u16) -> bool {
+    pub(crate) fn write(&mut self, register: usize, value: u16) -> bool {
         let self_clearing = match register {
             _ if self.is_on_other_page(register) => return false,
             CONTROL => CONTROL_RESET | CONTROL_RESTART_NEGOTIATION,

@@ -13,7 +13,7 @@ use crate::memory::GuestMemory;
 
 /// Frame size limits without the CRC, with and without RCTL.LPE. Linux's buffers are no larger than the standard limit,
 /// although it declares 2048 bytes.
-pub const MAX_LONG_BYTES: usize = 16380;
+pub(crate) const MAX_LONG_BYTES: usize = 16380;
 const MAX_STANDARD_BYTES: usize = 1518;
 
 const STATUS_DD: u8 = 1 << 0;
@@ -21,7 +21,7 @@ const STATUS_EOP: u8 = 1 << 1;
 const STATUS_VP: u8 = 1 << 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReceiveOutcome {
+pub(crate) enum ReceiveOutcome {
     Stored,
     /// The receiver is disabled, or its filters reject the frame.
     Unwanted,
@@ -72,7 +72,11 @@ impl Format {
 }
 
 /// Stores a frame from the network, which has no CRC.
-pub fn receive(controller: &mut Controller, memory: &GuestMemory, frame: &[u8]) -> Result<ReceiveOutcome, DmaError> {
+pub(crate) fn receive(
+    controller: &mut Controller,
+    memory: &GuestMemory,
+    frame: &[u8],
+) -> Result<ReceiveOutcome, DmaError> {
     let registers = &mut controller.registers;
     if !registers.has(RCTL, RCTL_EN) || !filter::accepts(registers, frame) {
         return Ok(ReceiveOutcome::Unwanted);

@@ -5,74 +5,74 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-pub const CTRL: u32 = 0x0000;
-pub const STATUS: u32 = 0x0008;
-pub const EECD: u32 = 0x0010;
-pub const EERD: u32 = 0x0014;
-pub const CTRL_EXT: u32 = 0x0018;
-pub const MDIC: u32 = 0x0020;
-pub const VET: u32 = 0x0038;
-pub const ICR: u32 = 0x00c0;
-pub const ICS: u32 = 0x00c8;
-pub const IMS: u32 = 0x00d0;
-pub const IMC: u32 = 0x00d8;
-pub const EIAC: u32 = 0x00dc;
-pub const IAM: u32 = 0x00e0;
-pub const IVAR: u32 = 0x00e4;
-pub const RCTL: u32 = 0x0100;
-pub const TCTL: u32 = 0x0400;
-pub const TIPG: u32 = 0x0410;
-pub const LEDCTL: u32 = 0x0e00;
-pub const EXTCNF_CTRL: u32 = 0x0f00;
-pub const PBA: u32 = 0x1000;
-pub const PBS: u32 = 0x1008;
-pub const EEMNGCTL: u32 = 0x1010;
-pub const EEWR: u32 = 0x102c;
-pub const PSRCTL: u32 = 0x2170;
-pub const RXCSUM: u32 = 0x5000;
-pub const RFCTL: u32 = 0x5008;
+pub(crate) const CTRL: u32 = 0x0000;
+pub(crate) const STATUS: u32 = 0x0008;
+pub(crate) const EECD: u32 = 0x0010;
+pub(crate) const EERD: u32 = 0x0014;
+pub(crate) const CTRL_EXT: u32 = 0x0018;
+pub(crate) const MDIC: u32 = 0x0020;
+pub(crate) const VET: u32 = 0x0038;
+pub(crate) const ICR: u32 = 0x00c0;
+pub(crate) const ICS: u32 = 0x00c8;
+pub(crate) const IMS: u32 = 0x00d0;
+pub(crate) const IMC: u32 = 0x00d8;
+pub(crate) const EIAC: u32 = 0x00dc;
+pub(crate) const IAM: u32 = 0x00e0;
+pub(crate) const IVAR: u32 = 0x00e4;
+pub(crate) const RCTL: u32 = 0x0100;
+pub(crate) const TCTL: u32 = 0x0400;
+pub(crate) const TIPG: u32 = 0x0410;
+pub(crate) const LEDCTL: u32 = 0x0e00;
+pub(crate) const EXTCNF_CTRL: u32 = 0x0f00;
+pub(crate) const PBA: u32 = 0x1000;
+pub(crate) const PBS: u32 = 0x1008;
+pub(crate) const EEMNGCTL: u32 = 0x1010;
+pub(crate) const EEWR: u32 = 0x102c;
+pub(crate) const PSRCTL: u32 = 0x2170;
+pub(crate) const RXCSUM: u32 = 0x5000;
+pub(crate) const RFCTL: u32 = 0x5008;
 /// The multicast hash table, of 4096 bits.
-pub const MTA: u32 = 0x5200;
+pub(crate) const MTA: u32 = 0x5200;
 /// The first of 16 receive addresses, each a low and a high register.
-pub const RAL: u32 = 0x5400;
-pub const RAH: u32 = 0x5404;
+pub(crate) const RAL: u32 = 0x5400;
+pub(crate) const RAH: u32 = 0x5404;
 /// The VLAN filter table, of 4096 bits.
-pub const VFTA: u32 = 0x5600;
-pub const SWSM: u32 = 0x5b50;
-pub const FWSM: u32 = 0x5b54;
+pub(crate) const VFTA: u32 = 0x5600;
+pub(crate) const SWSM: u32 = 0x5b50;
+pub(crate) const FWSM: u32 = 0x5b54;
 
 /// The first register of each ring.
-pub const RX_RING: u32 = 0x2800;
-pub const TX_RINGS: [u32; 2] = [0x3800, 0x3900];
+pub(crate) const RX_RING: u32 = 0x2800;
+pub(crate) const TX_RINGS: [u32; 2] = [0x3800, 0x3900];
 /// Offsets from the first register of a ring.
-pub const RING_BASE_HIGH: u32 = 0x04;
-pub const RING_LEN: u32 = 0x08;
-pub const RING_HEAD: u32 = 0x10;
-pub const RING_TAIL: u32 = 0x18;
-pub const RING_TARC: u32 = 0x40;
+pub(crate) const RING_BASE_HIGH: u32 = 0x04;
+pub(crate) const RING_LEN: u32 = 0x08;
+pub(crate) const RING_HEAD: u32 = 0x10;
+pub(crate) const RING_TAIL: u32 = 0x18;
+pub(crate) const RING_TARC: u32 = 0x40;
 
-pub const CTRL_GIO_MASTER_DISABLE: u32 = 1 << 2;
-pub const CTRL_RST: u32 = 1 << 26;
-pub const CTRL_VME: u32 = 1 << 30;
-pub const CTRL_PHY_RST: u32 = 1 << 31;
-pub const CTRL_EXT_EIAME: u32 = 1 << 24;
-pub const CTRL_EXT_IAME: u32 = 1 << 27;
-pub const RCTL_EN: u32 = 1 << 1;
-pub const RCTL_UPE: u32 = 1 << 3;
-pub const RCTL_MPE: u32 = 1 << 4;
-pub const RCTL_LPE: u32 = 1 << 5;
-pub const RCTL_DTYP_SPLIT: u32 = 1 << 10;
-pub const RCTL_BAM: u32 = 1 << 15;
-pub const RCTL_VFE: u32 = 1 << 18;
-pub const RCTL_BSEX: u32 = 1 << 25;
-pub const RCTL_SECRC: u32 = 1 << 26;
-pub const TCTL_EN: u32 = 1 << 1;
-pub const TCTL_PSP: u32 = 1 << 3;
-pub const RFCTL_EXSTEN: u32 = 1 << 15;
-pub const RAH_AV: u32 = 1 << 31;
+pub(crate) const CTRL_GIO_MASTER_DISABLE: u32 = 1 << 2;
+pub(crate) const CTRL_RST: u32 = 1 << 26;
+pub(crate) const CTRL_VME: u32 = 1 << 30;
+pub(crate) const CTRL_PHY_RST: u32 = 1 << 31;
+pub(crate) const CTRL_EXT_EIAME: u32 = 1 << 24;
+pub(crate) const CTRL_EXT_IAME: u32 = 1 << 27;
+pub(crate) const RCTL_EN: u32 = 1 << 1;
+pub(crate) const RCTL_UPE: u32 = 1 << 3;
+pub(crate) const RCTL_MPE: u32 = 1 << 4;
+pub(crate) const RCTL_LPE: u32 = 1 << 5;
+pub(crate) const RCTL_DTYP_SPLIT: u32 = 1 << 10;
+pub(crate) const RCTL_BAM: u32 = 1 << 15;
+pub(crate) const RCTL_VFE: u32 = 1 << 18;
+pub(crate) const RCTL_BSEX: u32 = 1 << 25;
+pub(crate) const RCTL_SECRC: u32 = 1 << 26;
+pub(crate) const TCTL_EN: u32 = 1 << 1;
+pub(crate) const TCTL_PSP: u32 = 1 << 3;
+pub(crate) const RFCTL_EXSTEN: u32 = 1 << 15;
+pub(crate) const RAH_AV: u32 = 1 << 31;
 
 /// The counters, which [`statistics`](super::statistics) maintains.
-pub const STATISTICS: Range<u32> = 0x4000..0x4128;
+pub(crate) const STATISTICS: Range<u32> = 0x4000..0x4128;
 
 /// The offsets that hold a value. All others read as zero, which bounds the size of the saved state.
 const IMPLEMENTED: [Range<u32>; 14] = [
@@ -97,14 +97,14 @@ const IMPLEMENTED: [Range<u32>; 14] = [
 
 /// The registers that are not zero, by offset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Registers(BTreeMap<u32, u32>);
+pub(crate) struct Registers(BTreeMap<u32, u32>);
 
 impl Registers {
-    pub fn get(&self, offset: u32) -> u32 {
+    pub(crate) fn get(&self, offset: u32) -> u32 {
         self.0.get(&offset).copied().unwrap_or(0)
     }
 
-    pub fn set(&mut self, offset: u32, value: u32) {
+    pub(crate) fn set(&mut self, offset: u32, value: u32) {
         if value == 0 {
             self.0.remove(&offset);
         } else if is_implemented(offset) {
@@ -113,17 +113,17 @@ impl Registers {
     }
 
     /// Whether any of `bits` is set.
-    pub fn has(&self, offset: u32, bits: u32) -> bool {
+    pub(crate) fn has(&self, offset: u32, bits: u32) -> bool {
         self.get(offset) & bits != 0
     }
 
     /// Reads a low register and the high register after it.
-    pub fn get_u64(&self, offset: u32) -> u64 {
+    pub(crate) fn get_u64(&self, offset: u32) -> u64 {
         u64::from(self.get(offset)) | u64::from(self.get(offset + 4)) << 32
     }
 
     /// An offset that a saved state should not contain.
-    pub fn unknown_offset(&self) -> Option<u32> {
+    pub(crate) fn unknown_offset(&self) -> Option<u32> {
         self.0.keys().copied().find(|offset| !is_implemented(*offset))
     }
 }

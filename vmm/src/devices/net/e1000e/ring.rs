@@ -8,14 +8,14 @@ use super::registers::*;
 use crate::memory::GuestMemory;
 
 /// Head and tail count entries of this size. A packet split descriptor takes two.
-pub const ENTRY_BYTES: usize = 16;
-pub type Entry = [u8; ENTRY_BYTES];
+pub(crate) const ENTRY_BYTES: usize = 16;
+pub(crate) type Entry = [u8; ENTRY_BYTES];
 
 /// The driver gave the device an address outside guest memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DmaError;
+pub(crate) struct DmaError;
 
-pub struct Ring {
+pub(crate) struct Ring {
     /// The offset of the ring's first register.
     first_register: u32,
     base: u64,
@@ -25,7 +25,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    pub fn new(registers: &Registers, first_register: u32) -> Self {
+    pub(crate) fn new(registers: &Registers, first_register: u32) -> Self {
         let get = |offset| registers.get(first_register + offset);
         Self {
             first_register,
@@ -36,12 +36,12 @@ impl Ring {
         }
     }
 
-    pub fn entries(&self) -> u32 {
+    pub(crate) fn entries(&self) -> u32 {
         self.entries
     }
 
     /// The number of entries that the device owns; none while an index is outside the ring.
-    pub fn available(&self) -> u32 {
+    pub(crate) fn available(&self) -> u32 {
         if self.head >= self.entries || self.tail >= self.entries {
             return 0;
         }
@@ -54,31 +54,31 @@ impl Ring {
         GuestAddress(self.base.saturating_add(u64::from(index) * ENTRY_BYTES as u64 + offset as u64))
     }
 
-    pub fn read(&self, memory: &GuestMemory, nth: u32) -> Result<Entry, DmaError> {
+    pub(crate) fn read(&self, memory: &GuestMemory, nth: u32) -> Result<Entry, DmaError> {
         let mut entry = [0; ENTRY_BYTES];
         memory.read_slice(&mut entry, self.address(nth, 0)).map_err(|_| DmaError)?;
         Ok(entry)
     }
 
-    pub fn write(&self, memory: &GuestMemory, nth: u32, offset: usize, bytes: &[u8]) -> Result<(), DmaError> {
+    pub(crate) fn write(&self, memory: &GuestMemory, nth: u32, offset: usize, bytes: &[u8]) -> Result<(), DmaError> {
         memory.write_slice(bytes, self.address(nth, offset)).map_err(|_| DmaError)
     }
 
     /// Writes the status byte that returns a descriptor to the driver, after all earlier accesses.
-    pub fn complete(&self, memory: &GuestMemory, nth: u32, offset: usize, status: u8) -> Result<(), DmaError> {
+    pub(crate) fn complete(&self, memory: &GuestMemory, nth: u32, offset: usize, status: u8) -> Result<(), DmaError> {
         fence(Ordering::Release);
         self.write(memory, nth, offset, &[status])
     }
 
     /// Moves the head past `count` available entries.
-    pub fn advance(&mut self, registers: &mut Registers, count: u32) {
+    pub(crate) fn advance(&mut self, registers: &mut Registers, count: u32) {
         self.head = (self.head + count) % self.entries;
         registers.set(self.first_register + RING_HEAD, self.head);
     }
 }
 
 /// The two buffer addresses that an entry can hold.
-pub fn addresses(entry: &Entry) -> [u64; 2] {
+pub(crate) fn addresses(entry: &Entry) -> [u64; 2] {
     let both = u128::from_le_bytes(*entry);
     [both as u64, (both >> 64) as u64]
 }

@@ -7,7 +7,7 @@ const TSCTC: u32 = 0x40f8;
 const CRC_BYTES: usize = 4;
 
 /// The counters of one direction. No frame is ever damaged, so the good and the total counters are equal.
-pub struct Direction {
+pub(crate) struct Direction {
     frames: [u32; 2],
     /// Low halves of 64-bit counters.
     octets: [u32; 2],
@@ -16,15 +16,15 @@ pub struct Direction {
 }
 
 /// GPRC and TPR, GORC and TOR, BPRC, MPRC.
-pub const RECEIVED: Direction =
+pub(crate) const RECEIVED: Direction =
     Direction { frames: [0x4074, 0x40d0], octets: [0x4088, 0x40c0], broadcasts: 0x4078, multicasts: 0x407c };
 /// GPTC and TPT, GOTC and TOT, BPTC, MPTC.
-pub const TRANSMITTED: Direction =
+pub(crate) const TRANSMITTED: Direction =
     Direction { frames: [0x4080, 0x40d4], octets: [0x4090, 0x40c8], broadcasts: 0x40f4, multicasts: 0x40f0 };
 
 impl Direction {
     /// Counts `frames` frames to the destination of `frame`, with a total of `bytes` without their CRCs.
-    pub fn count(&self, registers: &mut Registers, frame: &[u8], frames: usize, bytes: usize) {
+    pub(crate) fn count(&self, registers: &mut Registers, frame: &[u8], frames: usize, bytes: usize) {
         for counter in self.frames {
             add(registers, counter, frames);
         }
@@ -41,11 +41,11 @@ impl Direction {
     }
 }
 
-pub fn count_oversize(registers: &mut Registers) {
+pub(crate) fn count_oversize(registers: &mut Registers) {
     add(registers, ROC, 1);
 }
 
-pub fn count_segmentation(registers: &mut Registers) {
+pub(crate) fn count_segmentation(registers: &mut Registers) {
     add(registers, TSCTC, 1);
 }
 
@@ -54,7 +54,7 @@ fn add(registers: &mut Registers, counter: u32, count: usize) {
 }
 
 /// Reads a counter. A 64-bit counter is cleared when its high half is read.
-pub fn read(registers: &mut Registers, offset: u32) -> u32 {
+pub(crate) fn read(registers: &mut Registers, offset: u32) -> u32 {
     let is_low_half = |offset| RECEIVED.octets.contains(&offset) || TRANSMITTED.octets.contains(&offset);
     let value = registers.get(offset);
     if !is_low_half(offset) {

@@ -22,78 +22,78 @@ use crate::memory::GuestMemory;
 use crate::pci::SharedFunction;
 use crate::pci::intx::Lines;
 
-pub const MAC: MacAddr = MacAddr(0x52, 0x54, 0, 0, 0, 2);
-pub const ENTRIES: u32 = 64;
-pub const RX_RING: u64 = 0x1000;
-pub const TX_RING: u64 = 0x2000;
+pub(crate) const MAC: MacAddr = MacAddr(0x52, 0x54, 0, 0, 0, 2);
+pub(crate) const ENTRIES: u32 = 64;
+pub(crate) const RX_RING: u64 = 0x1000;
+pub(crate) const TX_RING: u64 = 0x2000;
 /// Each receive ring entry has 8 KiB from here.
-pub const RX_BUFFERS: u64 = 0x2_0000;
-pub const TX_BUFFER: u64 = 0x4000;
+pub(crate) const RX_BUFFERS: u64 = 0x2_0000;
+pub(crate) const TX_BUFFER: u64 = 0x4000;
 /// Enabled, broadcasts accepted, CRC stripped.
-pub const RCTL: u32 = 0x0400_8002;
+pub(crate) const RCTL: u32 = 0x0400_8002;
 
-pub fn guest_memory() -> GuestMemory {
+pub(crate) fn guest_memory() -> GuestMemory {
     GuestMemory::from_ranges(&[(GuestAddress(0), 1 << 20)]).unwrap()
 }
 
-pub fn config() -> NetConfig {
+pub(crate) fn config() -> NetConfig {
     NetConfig { name: "lan".into(), mac: MAC, mtu: 1500 }
 }
 
 /// A frame for the NIC's address.
-pub fn frame(bytes: usize) -> Vec<u8> {
+pub(crate) fn frame(bytes: usize) -> Vec<u8> {
     let header = MAC.octets().into_iter().chain([2, 0, 0, 0, 0, 9, 0x88, 0xb5]);
     header.chain((0..).map(|n| (n % 251) as u8 + 1)).take(bytes).collect()
 }
 
 /// A context descriptor for IP after the Ethernet header. `command` is TUCMD without DEXT.
-pub fn context(transport_start: u8, checksum_offset: u8, command: u8, mss: u16) -> [u8; 16] {
+pub(crate) fn context(transport_start: u8, checksum_offset: u8, command: u8, mss: u16) -> [u8; 16] {
     let ([low, high], field) = (mss.to_le_bytes(), transport_start + checksum_offset);
     [14, 24, 33, 0, transport_start, field, 0, 0, 0, 0, 0, 0x20 | command, 0, transport_start + 20, low, high]
 }
 
 /// The second half of a data descriptor, without length, EOP and RS.
-pub fn data(command: u8, options: u8, tag: u16) -> u64 {
+pub(crate) fn data(command: u8, options: u8, tag: u16) -> u64 {
     0x2210_0000 | u64::from(command) << 24 | u64::from(options) << 40 | u64::from(tag) << 48
 }
 
-pub struct Driver {
+pub(crate) struct Driver {
     pub nic: SharedFunction,
     pub memory: GuestMemory,
     next_rx: u32,
 }
 
 impl Driver {
-    pub fn new(nic: SharedFunction, memory: GuestMemory) -> Self {
+    pub(crate) fn new(nic: SharedFunction, memory: GuestMemory) -> Self {
         Self { nic, memory, next_rx: 0 }
     }
 
-    pub fn read(&self, register: u64) -> u32 {
+    pub(crate) fn read(&self, register: u64) -> u32 {
         let mut value = [0; 4];
         self.nic.bar_read(0, register, &mut value);
         u32::from_le_bytes(value)
     }
 
-    pub fn write(&self, register: u64, value: u32) {
+    pub(crate) fn write(&self, register: u64, value: u32) {
         self.nic.bar_write(0, register, &value.to_le_bytes());
     }
 
-    pub fn set_bits(&self, register: u64, bits: u32) {
+    pub(crate) fn set_bits(&self, register: u64, bits: u32) {
         self.write(register, self.read(register) | bits);
     }
 
     /// Ignores addresses outside guest memory.
-    pub fn put(&self, address: u64, bytes: &[u8]) {
+    pub(crate) fn put(&self, address: u64, bytes: &[u8]) {
         let _ = self.memory.write_slice(bytes, GuestAddress(address));
     }
 
-    pub fn get(&self, address: u64, len: usize) -> Vec<u8> {
+    pub(crate) fn get(&self, address: u64, len: usize) -> Vec<u8> {
         let mut bytes = vec![0; len];
         self.memory.read_slice(&mut bytes, GuestAddress(address)).unwrap();
         bytes
     }
 
-    pub fn capability(&self, id: u8) -> u16 {
+    pub(crate) fn capability(&self, id: u8) -> u16 {
         let byte = |register: u16| {
             let mut value = [0];
             self.nic.config_read(register, &mut value);
@@ -104,7 +104,7 @@ impl Driver {
     }
 
     /// Resets the NIC and starts both rings, with extended receive descriptors.
-    pub fn open(&mut self) {
+    pub(crate) fn open(&mut self) {
         self.nic.config_write(4, &[6, 0]);
         self.set_bits(0x0000, 1 << 26);
         for (registers, ring) in [(0x2800, RX_RING), (0x3800, TX_RING)] {
@@ -124,7 +124,7 @@ impl Driver {
     }
 
     /// Enables MSI-X with vectors for receive, transmit and other causes, like e1000_configure_msix.
-    pub fn enable_msix(&self) {
+    pub(crate) fn enable_msix(&self) {
         self.nic.config_write(self.capability(0x11) + 2, &[0, 0x80]);
         for vector in 0..3 {
             self.nic.bar_write(3, vector * 16, &0xfee0_0000u64.to_le_bytes());
@@ -142,7 +142,7 @@ impl Driver {
     }
 
     /// Takes the next completed extended descriptor: its status, VLAN tag and data.
-    pub fn receive(&mut self) -> Option<(u8, u16, Vec<u8>)> {
+    pub(crate) fn receive(&mut self) -> Option<(u8, u16, Vec<u8>)> {
         let entry = u64::from(self.next_rx);
         if self.get(RX_RING + entry * 16 + 8, 1)[0] & 1 == 0 {
             return None;
@@ -157,7 +157,7 @@ impl Driver {
     }
 
     /// Appends a transmit descriptor and returns its address.
-    pub fn enqueue(&self, descriptor: [u8; 16]) -> u64 {
+    pub(crate) fn enqueue(&self, descriptor: [u8; 16]) -> u64 {
         let tail = self.read(0x3818) % ENTRIES;
         let address = TX_RING + u64::from(tail) * 16;
         self.put(address, &descriptor);
@@ -167,7 +167,7 @@ impl Driver {
 
     /// Sends a frame in buffers of 4 KiB. `fields` is the second half of each descriptor; 0 makes legacy descriptors.
     /// Returns the address of the last descriptor's status.
-    pub fn send(&self, frame: &[u8], fields: u64) -> u64 {
+    pub(crate) fn send(&self, frame: &[u8], fields: u64) -> u64 {
         self.put(TX_BUFFER, frame);
         let mut last = 0;
         for start in (0..frame.len()).step_by(4096) {
@@ -182,7 +182,7 @@ impl Driver {
 
 /// A tap whose frames are in memory.
 #[derive(Default)]
-pub struct MemoryTap {
+pub(crate) struct MemoryTap {
     pub to_guest: RefCell<VecDeque<Vec<u8>>>,
     pub from_guest: RefCell<Vec<(FrameHeader, Vec<u8>)>>,
     pub is_full: Cell<bool>,
@@ -226,7 +226,7 @@ impl Tap for MemoryTap {
 }
 
 /// A NIC without a thread, with its driver and its host.
-pub struct Bench {
+pub(crate) struct Bench {
     pub driver: Driver,
     pub tap: MemoryTap,
     pub link_up: bool,
@@ -239,11 +239,11 @@ pub struct Bench {
 }
 
 impl Bench {
-    pub fn new(memory: GuestMemory) -> Self {
+    pub(crate) fn new(memory: GuestMemory) -> Self {
         Self::with(memory, MAC, false)
     }
 
-    pub fn with(memory: GuestMemory, mac: MacAddr, is_version_3: bool) -> Self {
+    pub(crate) fn with(memory: GuestMemory, mac: MacAddr, is_version_3: bool) -> Self {
         let config = NetConfig { mac, ..config() };
         let (msi, line) = (FakeMsi::new(), Arc::new(FakeLine::default()));
         let pin = Lines::new(|_| line.clone()).pin(3);
@@ -253,30 +253,30 @@ impl Bench {
         Self { driver, tap, link_up: true, metrics, msi, line, datapath, mac, is_version_3 }
     }
 
-    pub fn opened() -> Self {
+    pub(crate) fn opened() -> Self {
         let mut bench = Self::new(guest_memory());
         bench.driver.open();
         bench
     }
 
-    pub fn pass(&mut self) -> WaitConditions {
+    pub(crate) fn pass(&mut self) -> WaitConditions {
         self.datapath.serve(self.link_up.then_some(&self.tap as &dyn Tap), &self.metrics)
     }
 
     /// Passes a frame from the network to the NIC.
-    pub fn arrive(&mut self, frame: &[u8]) -> WaitConditions {
+    pub(crate) fn arrive(&mut self, frame: &[u8]) -> WaitConditions {
         self.tap.to_guest.get_mut().push_back(frame.to_vec());
         self.pass()
     }
 
     /// Runs a pass and returns all frames that the guest has sent.
-    pub fn sent(&mut self) -> Vec<(FrameHeader, Vec<u8>)> {
+    pub(crate) fn sent(&mut self) -> Vec<(FrameHeader, Vec<u8>)> {
         self.pass();
         self.tap.from_guest.take()
     }
 
     /// Restores the NIC in a new machine with the same memory.
-    pub fn migrate(&self) -> Self {
+    pub(crate) fn migrate(&self) -> Self {
         let saved = self.driver.nic.save().unwrap();
         let mut new = Self::with(self.driver.memory.clone(), self.mac, self.is_version_3);
         new.driver.nic.restore(serde_json::from_str(&saved.to_string()).unwrap()).unwrap();

@@ -31,7 +31,7 @@ const STATUS_DD: u8 = 1 << 0;
 const IVAR_EVERY_WRITE_BACK: u32 = 1 << 31;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TransmitItem {
+pub(crate) enum TransmitItem {
     /// The ring holds no complete frame.
     Nothing,
     /// An offload context for later frames.
@@ -60,7 +60,7 @@ impl Descriptor {
 }
 
 /// Copies the next frame of `queue` to `frame` and completes its descriptors.
-pub fn take(
+pub(crate) fn take(
     controller: &mut Controller,
     memory: &GuestMemory,
     queue: usize,

@@ -64,15 +64,15 @@ impl Task {
 /// Bits of a command's second byte.
 mod flag {
     /// SYNCHRONIZE CACHE and VERIFY use this bit differently.
-    pub const FORCE_UNIT_ACCESS: u8 = 1 << 3;
-    pub const UNMAP: u8 = 1 << 3;
-    pub const ANCHOR: u8 = 1 << 4;
+    pub(crate) const FORCE_UNIT_ACCESS: u8 = 1 << 3;
+    pub(crate) const UNMAP: u8 = 1 << 3;
+    pub(crate) const ANCHOR: u8 = 1 << 4;
     /// WRITE SAME(16) without a data block.
-    pub const NO_DATA: u8 = 1 << 0;
+    pub(crate) const NO_DATA: u8 = 1 << 0;
     /// VERIFY compares with what the driver sends.
-    pub const BYTE_CHECK: u8 = 3 << 1;
+    pub(crate) const BYTE_CHECK: u8 = 3 << 1;
     /// Blocks with protection information.
-    pub const PROTECTION: u8 = 7 << 5;
+    pub(crate) const PROTECTION: u8 = 7 << 5;
 }
 
 const READ_CAPACITY_16: u8 = 0x10;

@@ -30,7 +30,7 @@ pub(crate) struct FakeState {
 
 impl FakeState {
     /// Ends a pipe's transfer, and returns it as it was submitted. Of an OUT transfer, `data` gives only the length.
-    pub fn respond(&mut self, pipe: u8, status: TransferStatus, data: &[u8]) -> Option<Transfer> {
+    pub(crate) fn respond(&mut self, pipe: u8, status: TransferStatus, data: &[u8]) -> Option<Transfer> {
         let submitted = self.pending.remove(&pipe)?;
         let (mut transfer, length) = (submitted.clone(), data.len().min(submitted.buffer.len()));
         transfer.buffer[..length].copy_from_slice(&data[..length]);
@@ -55,12 +55,12 @@ pub(crate) struct FakeDevice {
 }
 
 impl FakeDevice {
-    pub fn new(speed: Speed) -> Self {
+    pub(crate) fn new(speed: Speed) -> Self {
         Self { speed, state: Arc::default() }
     }
 
     /// The device hangs while the guard is held.
-    pub fn state(&self) -> MutexGuard<'_, FakeState> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, FakeState> {
         locked(&self.state)
     }
 }

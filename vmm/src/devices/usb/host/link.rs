@@ -97,16 +97,16 @@ impl DeviceLink {
     // -- the controller's side
 
     /// `None` until the device is claimed.
-    pub fn speed(&self) -> Option<Speed> {
+    pub(crate) fn speed(&self) -> Option<Speed> {
         locked(&self.state).speed
     }
 
-    pub fn is_idle(&self, pipe: u8) -> bool {
+    pub(crate) fn is_idle(&self, pipe: u8) -> bool {
         !locked(&self.state).pipes.contains_key(&pipe)
     }
 
     /// Queues a transfer on an idle pipe. On a closed link, the controller fails it when it sees the disconnect.
-    pub fn submit(&self, transfer: Transfer) {
+    pub(crate) fn submit(&self, transfer: Transfer) {
         let mut state = locked(&self.state);
         if !state.is_closed {
             state.pipes.entry(transfer.pipe).or_insert(PipeState::Queued(transfer));
@@ -115,7 +115,7 @@ impl DeviceLink {
         self.wake.notify();
     }
 
-    pub fn take_result(&self, pipe: u8) -> Option<TransferResult> {
+    pub(crate) fn take_result(&self, pipe: u8) -> Option<TransferResult> {
         let mut state = locked(&self.state);
         match state.pipes.remove(&pipe)? {
             PipeState::Done(result) => Some(result),
@@ -127,7 +127,7 @@ impl DeviceLink {
     }
 
     /// Ends a pipe's transfer. If it has started, it still produces a result.
-    pub fn cancel(&self, pipe: u8) {
+    pub(crate) fn cancel(&self, pipe: u8) {
         let mut state = locked(&self.state);
         match state.pipes.get_mut(&pipe) {
             Some(PipeState::Queued(_)) => _ = state.pipes.remove(&pipe),
@@ -140,13 +140,13 @@ impl DeviceLink {
     }
 
     /// Ends the transfers of the selected pipes without results.
-    pub fn abandon(&self, is_selected: impl Fn(u8) -> bool) {
+    pub(crate) fn abandon(&self, is_selected: impl Fn(u8) -> bool) {
         locked(&self.state).abandon(is_selected);
         self.wake.notify();
     }
 
     /// Abandons all transfers, and resets the device before the next one.
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         let mut state = locked(&self.state);
         state.abandon(|_| true);
         state.needs_reset = true;

@@ -45,11 +45,11 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
-    pub fn is_in(&self) -> bool {
+    pub(crate) fn is_in(&self) -> bool {
         self.address & DIRECTION_IN != 0
     }
 
-    pub fn finish(self, status: TransferStatus, length: usize) -> TransferResult {
+    pub(crate) fn finish(self, status: TransferStatus, length: usize) -> TransferResult {
         TransferResult { status, length: length.min(self.buffer.len()), transfer: self }
     }
 }

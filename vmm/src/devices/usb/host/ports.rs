@@ -62,7 +62,7 @@ fn check_port(port: u8) -> Result<(), Fault> {
 impl UsbPorts {
     /// Starts to claim `device`, which it takes only if it needs it. `has_lease` runs under the lock that the lease
     /// thread takes, so an expiry cannot miss the device.
-    pub fn attach(
+    pub(crate) fn attach(
         &self,
         port: u8,
         name: &str,
@@ -111,14 +111,14 @@ impl UsbPorts {
 
     /// Attaches a device whose session the caller steps.
     #[cfg(any(test, feature = "fuzzing"))]
-    pub fn attach_without_thread<D: HostDevice>(&self, port: u8, device: D) -> io::Result<DeviceSession<D>> {
+    pub(crate) fn attach_without_thread<D: HostDevice>(&self, port: u8, device: D) -> io::Result<DeviceSession<D>> {
         let link = DeviceLink::new(Arc::clone(&self.controller))?;
         locked(&self.table).replace(port, "fake", Arc::clone(&link));
         let mut session = DeviceSession::new(device, link);
         session.claim().map(|()| session)
     }
 
-    pub fn detach(&self, port: u8) -> Result<(), Fault> {
+    pub(crate) fn detach(&self, port: u8) -> Result<(), Fault> {
         check_port(port)?;
         if let Some(device) = locked(&self.table).ports.remove(&port) {
             device.link.close();
@@ -126,24 +126,24 @@ impl UsbPorts {
         Ok(())
     }
 
-    pub fn status(&self) -> Vec<UsbDeviceStatus> {
+    pub(crate) fn status(&self) -> Vec<UsbDeviceStatus> {
         let table = locked(&self.table);
         table.attached().map(|(port, device)| UsbDeviceStatus { port, name: device.name.clone() }).collect()
     }
 
     /// The state of a physical device cannot be saved.
-    pub fn check_savable(&self) -> Result<(), String> {
+    pub(crate) fn check_savable(&self) -> Result<(), String> {
         locked(&self.table).attached().next().map_or(Ok(()), |(_, device)| {
             Err(format!("cannot save or migrate the guest: it uses USB device {} of the host; detach it", device.name))
         })
     }
 
-    pub fn link(&self, port: u8) -> Option<Arc<DeviceLink>> {
+    pub(crate) fn link(&self, port: u8) -> Option<Arc<DeviceLink>> {
         locked(&self.table).ports.get(&port).map(|device| &device.link).filter(|link| !link.is_closed()).cloned()
     }
 
     /// Returns the notifier for a new machine's controller. The previous one gets no further notifications.
-    pub fn subscribe(&self) -> io::Result<Arc<EventNotifier>> {
+    pub(crate) fn subscribe(&self) -> io::Result<Arc<EventNotifier>> {
         Ok(Arc::clone(locked(&self.controller).insert(Arc::new(EventNotifier::new()?))))
     }
 
@@ -154,7 +154,7 @@ impl UsbPorts {
     }
 
     /// Called before the process exits, because closing a descriptor does not rebind the host's drivers.
-    pub fn release_all(&self) {
+    pub(crate) fn release_all(&self) {
         wait_released(self.close_all());
     }
 }

@@ -103,7 +103,7 @@ impl<D: HostDevice> DeviceSession<D> {
     }
 
     /// Delivers the results and executes one action. Returns false if there was no action.
-    pub fn step(&mut self) -> io::Result<bool> {
+    pub(crate) fn step(&mut self) -> io::Result<bool> {
         while let Some(mut result) = self.device.reap()? {
             hide_remote_wakeup(&mut result);
             self.link.complete(result);

@@ -140,7 +140,7 @@ pub(crate) struct UsbfsDevice {
 
 impl UsbfsDevice {
     /// `None` if the descriptor is not a usbfs node. Does not block.
-    pub fn new(descriptor: OwnedFd) -> Option<Self> {
+    pub(crate) fn new(descriptor: OwnedFd) -> Option<Self> {
         let file = File::from(descriptor);
         let node = file.metadata().ok()?;
         (node.file_type().is_char_device() && libc::major(node.rdev()) == USB_DEVICE_MAJOR).then(|| Self {

@@ -10,7 +10,7 @@ use crate::scenario::table::Table;
 const MASTER_PRIORITY: u8 = 200;
 const BACKUP_PRIORITY: u8 = 100;
 
-pub async fn run(
+pub(crate) async fn run(
     stage: &Stage,
     master: &NetworkGuest,
     backup: &NetworkGuest,

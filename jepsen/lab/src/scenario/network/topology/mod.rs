@@ -20,7 +20,7 @@ use crate::state::HostId;
 const SERVER_INITRD: &str = "/usr/share/quorate/images/guest-server-initrd";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Part {
+pub(crate) enum Part {
     /// A router VM joins two layer 2 overlays, and `--router` joins two managed ones.
     Routing,
     /// A keepalived pair with a shared address fails over to another host, and back.
@@ -31,7 +31,7 @@ pub enum Part {
     Removal,
 }
 
-pub async fn run(stage: &mut Stage, parts: &[Part]) -> Result<()> {
+pub(crate) async fn run(stage: &mut Stage, parts: &[Part]) -> Result<()> {
     let runs = |part| parts.is_empty() || parts.contains(&part);
     let mut table = Table::default();
     stage.enable_network().await?;

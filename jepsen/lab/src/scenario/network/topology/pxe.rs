@@ -17,11 +17,11 @@ const DISK: &str = "/var/lib/quorate/images/bare1.raw";
 /// The installed system can have this name only from the answer file.
 const HOSTNAME: &str = "from-answer-file";
 
-pub struct Installation {
+pub(crate) struct Installation {
     started_ns: u64,
 }
 
-pub async fn start(stage: &Stage, server: &NetworkGuest) -> Result<Installation> {
+pub(crate) async fn start(stage: &Stage, server: &NetworkGuest) -> Result<Installation> {
     stage.log_step("a VM with an empty disk boots from the network");
     let url = format!("http://{}", server.ip);
     let boot_script =
@@ -41,7 +41,7 @@ pub async fn start(stage: &Stage, server: &NetworkGuest) -> Result<Installation>
 }
 
 impl Installation {
-    pub async fn check(self, stage: &Stage, table: &mut Table) -> Result<()> {
+    pub(crate) async fn check(self, stage: &Stage, table: &mut Table) -> Result<()> {
         stage.log_step("the installer writes the disk, and the VM boots from it");
         let mut last = String::new();
         let mut since_ns = self.started_ns;

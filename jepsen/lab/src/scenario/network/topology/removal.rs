@@ -27,7 +27,7 @@ struct PacketCounts {
 }
 
 /// `sender` runs on the host that is removed, and pings `target`, which pings `peer` on the third host.
-pub async fn run(
+pub(crate) async fn run(
     stage: &Stage,
     sender: &NetworkGuest,
     target: &NetworkGuest,

@@ -11,7 +11,7 @@ use crate::scenario::table::Table;
 const RIGHT_CLIENT: &str = "192.168.2.2";
 
 /// Returns the networks of `eth1` and `eth2` for the left client, the router VM and the right client.
-pub async fn create_networks(stage: &Stage) -> Result<[&'static [&'static str]; 3]> {
+pub(crate) async fn create_networks(stage: &Stage) -> Result<[&'static [&'static str]; 3]> {
     for line in [
         "network create left --layer2",
         "network create right --layer2",
@@ -23,7 +23,7 @@ pub async fn create_networks(stage: &Stage) -> Result<[&'static [&'static str]; 
     Ok([&["left", "front"], &["left", "right"], &["right", "back"]])
 }
 
-pub async fn check_router_vm(
+pub(crate) async fn check_router_vm(
     stage: &Stage,
     left: &NetworkGuest,
     router: &NetworkGuest,
@@ -52,7 +52,7 @@ pub async fn check_router_vm(
     Ok(())
 }
 
-pub async fn check_managed_router(
+pub(crate) async fn check_managed_router(
     stage: &Stage,
     front: &NetworkGuest,
     back: &NetworkGuest,

@@ -6,7 +6,7 @@
 mod package;
 mod plan;
 mod shell;
-pub mod step;
+pub(crate) mod step;
 mod target;
 
 use std::time::Duration;
@@ -68,7 +68,7 @@ impl Show for AddedHosts {
     }
 }
 
-pub async fn run(context: &Context, args: HostAddArgs) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, args: HostAddArgs) -> Result<(), Failure> {
     // A wildcard after --package can match several files.
     if let Some(file) = args.destinations.iter().find(|it| it.ends_with(".deb") || it.ends_with(".rpm")) {
         return Err(Failure::Usage(format!("{file} is not a host; put --package before each package file")));

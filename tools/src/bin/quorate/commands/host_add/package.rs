@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use distro::Family;
 
-pub struct PackageFile {
+pub(crate) struct PackageFile {
     pub path: PathBuf,
     /// `deb` or `rpm`, according to the content.
     pub extension: &'static str,
     pub content: Vec<u8>,
 }
 
-pub fn read_all(paths: &[PathBuf]) -> Result<Vec<PackageFile>, String> {
+pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<PackageFile>, String> {
     let mut files: Vec<PackageFile> = Vec::new();
     for path in paths {
         let name = path.display();
@@ -32,7 +32,7 @@ pub fn read_all(paths: &[PathBuf]) -> Result<Vec<PackageFile>, String> {
 }
 
 /// `None` for a distribution that has no package.
-pub fn extension_for(os_release: &str) -> Option<&'static str> {
+pub(crate) fn extension_for(os_release: &str) -> Option<&'static str> {
     let family = Family::from_os_release(os_release);
     let deb = matches!(family, Family::Debian).then_some("deb");
     deb.or(matches!(family, Family::EnterpriseLinux).then_some("rpm"))

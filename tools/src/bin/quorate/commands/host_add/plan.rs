@@ -11,7 +11,7 @@ use super::step::Inspection;
 use crate::args::HostSettingsArgs;
 use crate::commands::host_setup::HostSettings;
 
-pub struct SiteSummary {
+pub(crate) struct SiteSummary {
     pub id: SiteId,
     pub feature_level: u32,
     /// Where a new host can connect.
@@ -20,12 +20,12 @@ pub struct SiteSummary {
 }
 
 impl SiteSummary {
-    pub fn member(&self, id: HostId) -> Option<&KnownHost> {
+    pub(crate) fn member(&self, id: HostId) -> Option<&KnownHost> {
         self.hosts.iter().find(|known| known.id == Some(id))
     }
 }
 
-pub struct KnownHost {
+pub(crate) struct KnownHost {
     /// `None` for an earlier destination of the same command.
     pub id: Option<HostId>,
     pub name: String,
@@ -33,14 +33,14 @@ pub struct KnownHost {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum JoinPlan {
+pub(crate) enum JoinPlan {
     Join,
     /// The site has admitted the host, but the host has not stored its certificate.
     Resume,
     AlreadyMember(HostId),
 }
 
-pub fn decide(site: &SiteSummary, host: &Inspection, requested: &HostSettingsArgs) -> Result<JoinPlan, String> {
+pub(crate) fn decide(site: &SiteSummary, host: &Inspection, requested: &HostSettingsArgs) -> Result<JoinPlan, String> {
     let (name, address) = (&host.settings.name, host.settings.address.to_string());
     if let Some((site_id, id)) = host.membership {
         if site_id != site.id {
@@ -94,7 +94,7 @@ pub fn decide(site: &SiteSummary, host: &Inspection, requested: &HostSettingsArg
 
 /// The settings for a member's `hostd.toml`, and warnings about those that differ from the site's. A value in the file
 /// is replaced only on request, because the administrator may have yet to make the same change in the site.
-pub fn member_settings(
+pub(crate) fn member_settings(
     known: &KnownHost,
     mut file: HostSettings,
     requested: &HostSettingsArgs,
@@ -121,7 +121,7 @@ pub fn member_settings(
 
 /// The output of `host check -o json`, possibly of another release.
 #[derive(Deserialize)]
-pub struct CheckReport {
+pub(crate) struct CheckReport {
     checks: Vec<CheckResult>,
 }
 
@@ -136,7 +136,7 @@ struct CheckResult {
 
 impl CheckReport {
     /// Returns the warnings, or an error with the failed checks that are not `ignored`.
-    pub fn evaluate(self, ignored: &[String]) -> Result<Vec<String>, String> {
+    pub(crate) fn evaluate(self, ignored: &[String]) -> Result<Vec<String>, String> {
         // Only the host's own release knows its checks.
         let names = BTreeSet::from_iter(self.checks.iter().map(|check| check.name.as_str()));
         if let Some(unknown) = ignored.iter().find(|name| !names.contains(name.as_str())) {

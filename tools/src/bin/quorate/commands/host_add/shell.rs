@@ -19,34 +19,34 @@ const TIMEOUT: Duration = Duration::from_secs(3600);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_MAX_BYTES: u64 = 1 << 20;
 
-pub struct RemoteShell {
+pub(crate) struct RemoteShell {
     ssh: Child,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
 }
 
-pub struct RemoteOutput {
+pub(crate) struct RemoteOutput {
     pub status: u8,
     pub stdout: String,
     pub stderr: String,
 }
 
 impl RemoteOutput {
-    pub fn cause(&self) -> String {
+    pub(crate) fn cause(&self) -> String {
         match self.stderr.trim_start_matches("quorate: ") {
             "" => format!("the remote command exited with status {}", self.status),
             cause => cause.to_owned(),
         }
     }
 
-    pub fn checked(self) -> Result<String, String> {
+    pub(crate) fn checked(self) -> Result<String, String> {
         if self.status == 0 { Ok(self.stdout) } else { Err(self.cause()) }
     }
 }
 
 impl RemoteShell {
     /// `run_id` is the same for all destinations of a command, and detects two names of one machine.
-    pub async fn connect(destination: &str, run_id: &str) -> Result<RemoteShell, String> {
+    pub(crate) async fn connect(destination: &str, run_id: &str) -> Result<RemoteShell, String> {
         // Standard error is inherited, for banners and host key warnings.
         let mut ssh = Command::new("ssh")
             .args(["-T", "-oRemoteCommand=none", "-oClearAllForwardings=yes", "-oServerAliveInterval=30"])
@@ -80,7 +80,7 @@ impl RemoteShell {
     }
 
     /// Calls a function of `remote.sh`. An error means that the connection has failed.
-    pub async fn call(&mut self, words: &[&str]) -> Result<RemoteOutput, String> {
+    pub(crate) async fn call(&mut self, words: &[&str]) -> Result<RemoteOutput, String> {
         self.send(command_line("call", words).as_bytes()).await?;
         let (stdout, _) = self.read_to_marker().await?;
         let (stderr, status) = self.read_to_marker().await?;
@@ -88,7 +88,7 @@ impl RemoteShell {
         Ok(RemoteOutput { status, stdout, stderr })
     }
 
-    pub async fn upload_package(&mut self, extension: &str, content: &[u8]) -> Result<(), String> {
+    pub(crate) async fn upload_package(&mut self, extension: &str, content: &[u8]) -> Result<(), String> {
         self.send(command_line("receive", &[extension, &content.len().to_string()]).as_bytes()).await?;
         self.read_to_marker().await?;
         self.send(content).await?;
@@ -96,7 +96,7 @@ impl RemoteShell {
     }
 
     /// Waits until the remote shell has removed its work directory, which it also does after a lost connection.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         let RemoteShell { mut ssh, input, output: _output } = self;
         drop(input);
         drop(with_timeout(CLOSE_TIMEOUT, ssh.wait()).await);

@@ -21,7 +21,7 @@ use crate::output;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum StepRequest {
+pub(crate) enum StepRequest {
     /// Changes nothing, and returns an [`Inspection`].
     Inspect { requested: HostSettingsArgs, site_addresses: Vec<String> },
     /// Returns the descriptions of the changes.
@@ -31,7 +31,7 @@ pub enum StepRequest {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Inspection {
+pub(crate) struct Inspection {
     pub version: String,
     pub feature_level: u32,
     pub settings: HostSettings,
@@ -39,7 +39,7 @@ pub struct Inspection {
     pub has_interrupted_join: bool,
 }
 
-pub async fn run() -> Result<(), Failure> {
+pub(crate) async fn run() -> Result<(), Failure> {
     // The error of serde could quote the token.
     let request: StepRequest = serde_json::from_reader(std::io::stdin())
         .map_err(|_| Failure::Usage("the request is invalid; use `quorate host add` of this release".to_owned()))?;

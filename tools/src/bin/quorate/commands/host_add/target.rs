@@ -15,14 +15,14 @@ use crate::output;
 /// The exit code of a CLI that does not know a command or a request.
 const USAGE_ERROR: u8 = 2;
 
-pub struct TargetHost<'a> {
+pub(crate) struct TargetHost<'a> {
     pub destination: &'a str,
     pub shell: RemoteShell,
     pub args: &'a HostAddArgs,
     pub format: Format,
 }
 
-pub struct HostPlan {
+pub(crate) struct HostPlan {
     /// For `hostd.toml`.
     pub settings: HostSettings,
     /// The name and the address in the site, which for a member may differ from `settings`.
@@ -34,18 +34,18 @@ pub struct HostPlan {
 }
 
 impl TargetHost<'_> {
-    pub fn report(&self, step: &str) {
+    pub(crate) fn report(&self, step: &str) {
         output::advise(self.format, &format!("{}: {step}", self.destination));
     }
 
-    pub fn warn(&self, warnings: &[String]) {
+    pub(crate) fn warn(&self, warnings: &[String]) {
         for warning in warnings {
             output::warn(&format!("{}: {warning}", self.destination));
         }
     }
 
     /// Writes only to the work directory and to the cache and the keyring of the package manager.
-    pub async fn check(&mut self, site: &SiteSummary, packages: &[PackageFile]) -> Result<HostPlan, String> {
+    pub(crate) async fn check(&mut self, site: &SiteSummary, packages: &[PackageFile]) -> Result<HostPlan, String> {
         let extension = package::extension_for(&self.run("identify the system", &["os_release"]).await?);
         let installed = self.run("query the package", &["installed_version", extension.unwrap_or_default()]).await?;
         let request =
@@ -103,7 +103,7 @@ impl TargetHost<'_> {
     }
 
     /// Installs, configures and starts hostd. Returns a description of each change.
-    pub async fn set_up(&mut self, plan: &HostPlan) -> Result<Vec<String>, String> {
+    pub(crate) async fn set_up(&mut self, plan: &HostPlan) -> Result<Vec<String>, String> {
         let mut changes = Vec::new();
         if let Some((extension, version)) = &plan.install {
             self.report(&format!("installing quorate {version}"));
@@ -125,7 +125,7 @@ impl TargetHost<'_> {
         Ok(changes)
     }
 
-    pub async fn join(&mut self, token: Option<SecretText>) -> Result<HostId, String> {
+    pub(crate) async fn join(&mut self, token: Option<SecretText>) -> Result<HostId, String> {
         self.report("joining the site");
         self.step(&StepRequest::Join { token }).await
     }

@@ -9,7 +9,7 @@ use super::facts::{Facts, GuestResult, StorageResult, WatchdogDevice, WatchdogFa
 use super::report::{Check, Report};
 use super::services;
 
-pub const NEEDS_KVM: &str = "needs a working KVM";
+pub(crate) const NEEDS_KVM: &str = "needs a working KVM";
 const NEEDS_VMM: &str = "needs a working VMM";
 const NO_GUEST_STARTS: &str = "no guest can start on this host";
 const NO_FAILOVER: &str = "highly available VMs on this host fail over only if it has a fence device";
@@ -17,7 +17,7 @@ const NO_FAILOVER: &str = "highly available VMs on this host fail over only if i
 const SOFTDOG: &str = "Software Watchdog";
 const SECTOR_BYTES: usize = 512;
 
-pub fn assess(facts: &Facts) -> Report {
+pub(crate) fn assess(facts: &Facts) -> Report {
     let mut checks = vec![kvm(&facts.vmm), cpu(facts), clock(facts), tsc(facts), watchdog(&facts.watchdog)];
     checks.extend(facts.firmware.checks(with_usable_kvm(&facts.vmm)));
     checks.push(Check::ok("system", &facts.system));
@@ -35,7 +35,7 @@ pub fn assess(facts: &Facts) -> Report {
 }
 
 /// The probe of a VMM that can open KVM.
-pub fn with_usable_kvm(vmm: &Result<HostProbe, String>) -> Option<&HostProbe> {
+pub(crate) fn with_usable_kvm(vmm: &Result<HostProbe, String>) -> Option<&HostProbe> {
     vmm.as_ref().ok().filter(|probe| !matches!(probe.kvm, KvmProbe::Unusable { .. }))
 }
 

@@ -12,7 +12,7 @@ use super::network::NetworkFacts;
 use super::qemu_img::QemuImgResult;
 use super::services::UnitStates;
 
-pub struct Facts {
+pub(crate) struct Facts {
     /// The error is that of running the VMM.
     pub vmm: Result<HostProbe, String>,
     pub cpu: Result<HostProcessor, String>,
@@ -34,7 +34,7 @@ pub struct Facts {
     pub guests: Vec<(PathBuf, GuestResult)>,
 }
 
-pub struct WatchdogFacts {
+pub(crate) struct WatchdogFacts {
     /// In the order in which `quorate-watchdog` tries them.
     pub devices: Vec<WatchdogDevice>,
     pub configured: Option<ConfiguredWatchdog>,
@@ -42,7 +42,7 @@ pub struct WatchdogFacts {
 }
 
 /// An entry of /sys/class/watchdog.
-pub struct WatchdogDevice {
+pub(crate) struct WatchdogDevice {
     pub path: PathBuf,
     /// `None` if the kernel lacks `CONFIG_WATCHDOG_SYSFS`.
     pub identity: Option<String>,
@@ -53,13 +53,13 @@ pub struct WatchdogDevice {
 }
 
 /// The device that `hostd.toml` names.
-pub struct ConfiguredWatchdog {
+pub(crate) struct ConfiguredWatchdog {
     /// Resolved to the form `/dev/watchdogN`, if the device has such a node.
     pub path: PathBuf,
     pub exists: bool,
 }
 
-pub enum StorageResult {
+pub(crate) enum StorageResult {
     Probed(DiskProbe),
     /// The default directory does not exist. For a directory that the user has named, that is a failure.
     NoDefaultDirectory,
@@ -71,7 +71,7 @@ pub enum StorageResult {
     Failed(String),
 }
 
-pub enum GuestResult {
+pub(crate) enum GuestResult {
     Passed,
     /// The missing prerequisite.
     NotRun(&'static str),

@@ -12,7 +12,7 @@ use super::report::Check;
 
 type LookupResult = Result<FirmwareFiles, LookupError>;
 
-pub struct FirmwareFacts {
+pub(crate) struct FirmwareFacts {
     pub bios: LookupResult,
     vga_bios: LookupResult,
     network_boot: LookupResult,
@@ -23,7 +23,7 @@ pub struct FirmwareFacts {
 }
 
 impl FirmwareFacts {
-    pub fn gather() -> Self {
+    pub(crate) fn gather() -> Self {
         let is_executable = Path::new(SWTPM).metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o111 != 0);
         Self::find(FirmwareLookup::of_host(), is_executable)
     }
@@ -41,7 +41,7 @@ impl FirmwareFacts {
     }
 
     /// `kvm` is `None` if KVM is unusable.
-    pub fn checks(&self, kvm: Option<&HostProbe>) -> Vec<Check> {
+    pub(crate) fn checks(&self, kvm: Option<&HostProbe>) -> Vec<Check> {
         let mut checks = vec![
             self.seabios(),
             check("ipxe", FirmwareKind::NetworkBoot, &self.network_boot, "BIOS guests cannot boot from the network"),
@@ -87,7 +87,7 @@ impl FirmwareFacts {
     }
 
     #[cfg(test)]
-    pub fn complete() -> Self {
+    pub(crate) fn complete() -> Self {
         let [bios, vga_bios, network_boot, uefi, secure_boot] =
             std::array::from_fn(|_| Ok(FirmwareFiles { code: "/firmware".into(), variables: None }));
         Self { bios, vga_bios, network_boot, uefi, secure_boot, skipped: Vec::new(), has_swtpm: true }

@@ -22,7 +22,7 @@ use super::watchdog_facts;
 const TUN: &str = "/dev/net/tun";
 
 /// `directories` are those of `--path`.
-pub async fn gather(config: &Config, directories: &[PathBuf], progress: &ProgressBar) -> Facts {
+pub(crate) async fn gather(config: &Config, directories: &[PathBuf], progress: &ProgressBar) -> Facts {
     progress.set_message("probing KVM");
     let configured_watchdog = config.watchdog.as_ref().map(|watchdog| watchdog.device.as_path());
     // Opening the device creates no interface.

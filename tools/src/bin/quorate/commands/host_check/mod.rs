@@ -28,7 +28,7 @@ use crate::exit::Failure;
 use crate::{output, wait};
 use report::{Check, Report, Status};
 
-pub async fn run(format: Format, args: HostCheckArgs) -> Result<(), Failure> {
+pub(crate) async fn run(format: Format, args: HostCheckArgs) -> Result<(), Failure> {
     let config = load_config(&args.config).map_err(|error| Failure::Local(error.to_string()))?;
     if hostd_node::facts::witness_file(&config).exists() {
         let check = Check::ok("witness", "this host is a witness and runs no guests, so no other check applies");

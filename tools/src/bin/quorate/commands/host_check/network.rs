@@ -22,7 +22,7 @@ const BLOCKED_CONSEQUENCE: &str =
     "other hosts cannot reach this one, or connections between guests and the outside fail";
 
 /// An error is the reason why a probe did not run.
-pub struct NetworkFacts {
+pub(crate) struct NetworkFacts {
     /// Each unsupported feature, with the cause.
     pub unsupported: Result<Vec<String>, String>,
     /// What firewalld blocks, or `None` if it has no nftables rules.
@@ -32,7 +32,7 @@ pub struct NetworkFacts {
 }
 
 impl NetworkFacts {
-    pub async fn gather(address: SocketAddr) -> NetworkFacts {
+    pub(crate) async fn gather(address: SocketAddr) -> NetworkFacts {
         if !rustix::process::geteuid().is_root() {
             return NetworkFacts {
                 unsupported: Err("needs root".to_owned()),
@@ -53,7 +53,7 @@ impl NetworkFacts {
         }
     }
 
-    pub fn nftables(&self) -> Check {
+    pub(crate) fn nftables(&self) -> Check {
         const NAME: &str = "nftables";
         match &self.unsupported {
             Err(reason) => Check::not_checked(NAME, reason),
@@ -67,7 +67,7 @@ impl NetworkFacts {
         }
     }
 
-    pub fn firewalld(&self, units: &Result<UnitStates, String>) -> Check {
+    pub(crate) fn firewalld(&self, units: &Result<UnitStates, String>) -> Check {
         const NAME: &str = "firewalld";
         match &self.blocked {
             Err(reason) => Check::not_checked(NAME, reason),
@@ -83,7 +83,7 @@ impl NetworkFacts {
         }
     }
 
-    pub fn ufw(&self) -> Check {
+    pub(crate) fn ufw(&self) -> Check {
         const NAME: &str = "ufw";
         match &self.missing_ufw_rules {
             Err(reason) => Check::not_checked(NAME, reason),

@@ -14,7 +14,7 @@ use vmm_control::{ExitReason, ExitReport};
 use super::subprocess::{self, DISK_PATH};
 
 /// Has the run directory. `TMPDIR` is ignored, because the sandbox user may have no access to it.
-pub const TEMPORARY_DIRECTORY: &str = "/tmp";
+pub(crate) const TEMPORARY_DIRECTORY: &str = "/tmp";
 /// The first ID above the range that hostd assigns to guests, so the probe shares no user with one.
 const SANDBOX_USER: u32 = 0x7800_0000;
 const SECTOR_BYTES: usize = 512;
@@ -56,7 +56,7 @@ fn boot_sector() -> [u8; SECTOR_BYTES] {
 }
 
 /// Creates the guest's disk as an unlinked file in `directory`.
-pub async fn create_disk(directory: &Path) -> io::Result<File> {
+pub(crate) async fn create_disk(directory: &Path) -> io::Result<File> {
     let directory = directory.to_owned();
     subprocess::blocking(move || {
         if !fs::metadata(&directory)?.is_dir() {
@@ -74,7 +74,7 @@ pub async fn create_disk(directory: &Path) -> io::Result<File> {
 }
 
 /// Boots the guest from a disk of [`create_disk`].
-pub async fn boot(vmm: &Path, bios: &Path, disk: File) -> Result<(), String> {
+pub(crate) async fn boot(vmm: &Path, bios: &Path, disk: File) -> Result<(), String> {
     let run_dir = tempfile::Builder::new().prefix("quorate-host-check-").tempdir_in(TEMPORARY_DIRECTORY);
     let run_dir = run_dir.map_err(|error| format!("cannot create a directory in {TEMPORARY_DIRECTORY}: {error}"))?;
     let mut command = prepare(vmm, bios, run_dir.path())

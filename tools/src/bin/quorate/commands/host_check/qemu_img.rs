@@ -12,7 +12,7 @@ use super::subprocess;
 /// Any file is a raw image. qemu-img can get this one only from the file broker.
 const IMAGE: &str = "/proc/self/exe";
 
-pub enum QemuImgResult {
+pub(crate) enum QemuImgResult {
     Passed,
     /// Other users are confined by other means, so their result would not apply to hostd.
     NotRoot,
@@ -21,14 +21,14 @@ pub enum QemuImgResult {
 }
 
 impl QemuImgResult {
-    pub async fn gather() -> Self {
+    pub(crate) async fn gather() -> Self {
         if !rustix::process::geteuid().is_root() {
             return Self::NotRoot;
         }
         subprocess::blocking(run_confined).await.unwrap_or_else(|error| Self::Failed(error.to_string()))
     }
 
-    pub fn check(&self) -> Check {
+    pub(crate) fn check(&self) -> Check {
         const NAME: &str = "qemu-img";
         const NO_JOBS: &str = "this host cannot create, copy or merge the images of storage domains";
         match self {

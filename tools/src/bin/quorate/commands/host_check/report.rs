@@ -7,13 +7,13 @@ use serde::Serialize;
 use crate::output::{Show, Table};
 
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     pub checks: Vec<Check>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Status {
+pub(crate) enum Status {
     Ok,
     /// Guests run, but a feature is unavailable or degraded.
     Warning,
@@ -23,7 +23,7 @@ pub enum Status {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Check {
+pub(crate) struct Check {
     /// Stable, because scripts select checks by it.
     pub name: &'static str,
     /// The directory that the check applies to.
@@ -44,15 +44,15 @@ fn lossy_path<S: serde::Serializer>(path: &Option<PathBuf>, serializer: S) -> Re
 }
 
 impl Check {
-    pub fn ok(name: &'static str, detail: impl Into<String>) -> Check {
+    pub(crate) fn ok(name: &'static str, detail: impl Into<String>) -> Check {
         Check { name, path: None, status: Status::Ok, detail: detail.into(), consequence: None, fix: None }
     }
 
-    pub fn not_checked(name: &'static str, reason: impl Into<String>) -> Check {
+    pub(crate) fn not_checked(name: &'static str, reason: impl Into<String>) -> Check {
         Check { status: Status::NotChecked, ..Check::ok(name, reason) }
     }
 
-    pub fn warning(
+    pub(crate) fn warning(
         name: &'static str,
         detail: impl Into<String>,
         consequence: &'static str,
@@ -66,7 +66,7 @@ impl Check {
         }
     }
 
-    pub fn failed(
+    pub(crate) fn failed(
         name: &'static str,
         detail: impl Into<String>,
         consequence: &'static str,
@@ -75,7 +75,7 @@ impl Check {
         Check { status: Status::Failed, ..Check::warning(name, detail, consequence, fix) }
     }
 
-    pub fn for_directory(self, path: &Path) -> Check {
+    pub(crate) fn for_directory(self, path: &Path) -> Check {
         Check { path: Some(path.to_owned()), ..self }
     }
 }

@@ -5,7 +5,7 @@ use tokio::process::Command;
 use super::report::{Check, Status};
 use super::subprocess;
 
-pub const FIREWALLD: &str = "firewalld.service";
+pub(crate) const FIREWALLD: &str = "firewalld.service";
 
 struct Conflict {
     name: &'static str,
@@ -42,10 +42,10 @@ const CONFLICTS: [Conflict; 3] = [
 ];
 
 /// The output of `systemctl show`, with a paragraph of properties for each unit.
-pub struct UnitStates(pub String);
+pub(crate) struct UnitStates(pub String);
 
 impl UnitStates {
-    pub async fn query() -> Result<UnitStates, String> {
+    pub(crate) async fn query() -> Result<UnitStates, String> {
         let mut command = Command::new("systemctl");
         command.args(["show", "--property=Id,ActiveState,UnitFileState", FIREWALLD]);
         command.args(CONFLICTS.iter().flat_map(|conflict| conflict.units));
@@ -59,7 +59,7 @@ impl UnitStates {
     }
 
     /// "running" or "enabled", if the unit is either.
-    pub fn usage(&self, unit: &str) -> Option<&'static str> {
+    pub(crate) fn usage(&self, unit: &str) -> Option<&'static str> {
         let paragraph =
             self.0.split("\n\n").find(|it| it.lines().any(|line| line.strip_prefix("Id=") == Some(unit)))?;
         let has = |property: &str| paragraph.lines().any(|line| line.starts_with(property));
@@ -70,7 +70,7 @@ impl UnitStates {
     }
 }
 
-pub fn checks(states: &Result<UnitStates, String>) -> [Check; 3] {
+pub(crate) fn checks(states: &Result<UnitStates, String>) -> [Check; 3] {
     CONFLICTS.map(|Conflict { name, units, status, consequence, first_step }| {
         let states = match states {
             Ok(states) => states,

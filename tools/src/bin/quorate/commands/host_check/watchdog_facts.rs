@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::facts::{ConfiguredWatchdog, WatchdogDevice, WatchdogFacts};
 
 /// `root` is `/`, except in tests.
-pub fn read(root: &Path, configured: Option<&Path>, can_load_softdog: bool) -> WatchdogFacts {
+pub(crate) fn read(root: &Path, configured: Option<&Path>, can_load_softdog: bool) -> WatchdogFacts {
     let entries = |directory: &str| fs::read_dir(root.join(directory)).into_iter().flatten().flatten();
     let mut numbers: Vec<u32> = entries("sys/class/watchdog")
         .filter_map(|entry| entry.file_name().to_str()?.strip_prefix("watchdog")?.parse().ok())

@@ -10,14 +10,14 @@ use hostd_node::config::{Config, DEFAULT_PATH};
 use super::HostSettings;
 
 /// The file is missing until the package is installed.
-pub fn load() -> Result<Config, String> {
+pub(crate) fn load() -> Result<Config, String> {
     let path = Path::new(DEFAULT_PATH);
     let loaded = if path.exists() { Config::load_unchecked(path) } else { Config::parse_unchecked(path, "") };
     loaded.map_err(|error| error.to_string())
 }
 
 /// The validated content with `settings`, or `None` if the file has them already.
-pub fn updated_text(settings: &HostSettings) -> Result<Option<String>, String> {
+pub(crate) fn updated_text(settings: &HostSettings) -> Result<Option<String>, String> {
     let path = Path::new(DEFAULT_PATH);
     if HostSettings::of(&load()?) == *settings {
         return Config::load(path).map(|_| None).map_err(|error| error.to_string());
@@ -29,7 +29,7 @@ pub fn updated_text(settings: &HostSettings) -> Result<Option<String>, String> {
     edit(&text.map_err(|error| format!("cannot edit {DEFAULT_PATH}: {error}"))?, settings).map(Some)
 }
 
-pub fn write(text: &str) -> Result<(), String> {
+pub(crate) fn write(text: &str) -> Result<(), String> {
     // Configuration management may have made the file a symlink.
     let path = fs::canonicalize(DEFAULT_PATH).unwrap_or_else(|_| DEFAULT_PATH.into());
     let mode = fs::metadata(&path).map_or(0o644, |metadata| metadata.permissions().mode() & 0o777);

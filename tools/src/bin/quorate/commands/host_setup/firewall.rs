@@ -16,7 +16,7 @@ const SERVICE_FILE: &str = "/usr/lib/firewalld/services/quorate.xml";
 const ZONE_FILE: &str = "/usr/lib/firewalld/zones/quorate.xml";
 
 /// Returns a description of each change.
-pub async fn open(config: &Config) -> Result<Vec<String>, String> {
+pub(crate) async fn open(config: &Config) -> Result<Vec<String>, String> {
     let (listen, port) = (config.listen().ip(), config.listen().port());
     let address = if listen.is_unspecified() { config.address.ip() } else { listen };
     if address.is_loopback() || address.is_unspecified() {
@@ -33,7 +33,7 @@ pub async fn open(config: &Config) -> Result<Vec<String>, String> {
 }
 
 /// HTTPS, then QUIC, WireGuard and VXLAN.
-pub fn cluster_ports(port: u16) -> impl Iterator<Item = (u16, &'static str)> {
+pub(crate) fn cluster_ports(port: u16) -> impl Iterator<Item = (u16, &'static str)> {
     std::iter::once((port, "tcp")).chain((port..=port.saturating_add(2)).map(|port| (port, "udp")))
 }
 

@@ -8,7 +8,7 @@ mod firewall;
 mod network;
 mod program;
 mod settings;
-pub mod ufw;
+pub(crate) mod ufw;
 
 use std::path::Path;
 
@@ -23,13 +23,13 @@ use super::Context;
 use crate::args::HostSettingsArgs;
 use crate::exit::Failure;
 use crate::output;
-pub use config_file::load as load_config;
-pub use settings::HostSettings;
+pub(crate) use config_file::load as load_config;
+pub(crate) use settings::HostSettings;
 
 const UNIT: &str = "hostd.service";
 
 /// Runs before `init` and `join`. `site_addresses` is empty for a new site.
-pub async fn prepare(
+pub(crate) async fn prepare(
     context: &Context,
     requested: &HostSettingsArgs,
     site_addresses: &[String],
@@ -88,7 +88,7 @@ fn has_identity(config: &Config) -> bool {
 }
 
 /// Read from the certificate, because hostd may be stopped or uninstalled.
-pub fn membership(config: &Config) -> Result<Option<(SiteId, HostId)>, String> {
+pub(crate) fn membership(config: &Config) -> Result<Option<(SiteId, HostId)>, String> {
     if !has_identity(config) {
         return Ok(None);
     }
@@ -97,7 +97,7 @@ pub fn membership(config: &Config) -> Result<Option<(SiteId, HostId)>, String> {
 }
 
 /// Selects the settings of a machine that belongs to no site, and verifies that hostd can start and join with them.
-pub async fn inspect(
+pub(crate) async fn inspect(
     config: &Config,
     requested: &HostSettingsArgs,
     site_addresses: &[String],
@@ -119,7 +119,7 @@ pub async fn inspect(
 }
 
 /// Returns a description of each change.
-pub async fn apply(settings: &HostSettings) -> Result<Vec<String>, String> {
+pub(crate) async fn apply(settings: &HostSettings) -> Result<Vec<String>, String> {
     let mut changes = Vec::new();
     let updated_text = config_file::updated_text(settings)?;
     if let Some(text) = &updated_text {
@@ -144,6 +144,6 @@ pub async fn apply(settings: &HostSettings) -> Result<Vec<String>, String> {
     Ok(changes)
 }
 
-pub fn client(config: &Config) -> Result<Client, String> {
+pub(crate) fn client(config: &Config) -> Result<Client, String> {
     Client::new(&Options::Socket(config.socket_path())).map_err(|error| error.to_string())
 }

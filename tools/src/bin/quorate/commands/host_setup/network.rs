@@ -12,7 +12,7 @@ use tokio::net::{TcpSocket, TcpStream};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The addresses of the interfaces that are up, each with the name of its interface.
-pub fn addresses() -> Result<Vec<(String, IpAddr)>, String> {
+pub(crate) fn addresses() -> Result<Vec<(String, IpAddr)>, String> {
     let all = getifaddrs().map_err(|error| format!("cannot list the addresses of this host: {error}"))?;
     let found = all.filter(|entry| entry.flags.contains(InterfaceFlags::IFF_UP)).filter_map(|entry| {
         let address = entry.address?;
@@ -26,7 +26,7 @@ pub fn addresses() -> Result<Vec<(String, IpAddr)>, String> {
 
 /// The local address of a connection to the first of `site_addresses` that accepts one. `None` if the list is empty.
 /// A connection `from` a given address also shows that the site has a route back to it.
-pub async fn source_to_site(site_addresses: &[String], from: Option<IpAddr>) -> Result<Option<IpAddr>, String> {
+pub(crate) async fn source_to_site(site_addresses: &[String], from: Option<IpAddr>) -> Result<Option<IpAddr>, String> {
     if site_addresses.is_empty() {
         return Ok(None);
     }
@@ -60,7 +60,7 @@ async fn connect(address: &str, from: Option<IpAddr>) -> io::Result<TcpStream> {
     }
 }
 
-pub fn check_bind(listen: SocketAddr) -> Result<(), String> {
+pub(crate) fn check_bind(listen: SocketAddr) -> Result<(), String> {
     TcpListener::bind(listen).and_then(|_| UdpSocket::bind(listen)).map(drop).map_err(|error| {
         format!("cannot listen on {listen}: {error}; specify an address of the host and a free port with --address")
     })

@@ -10,7 +10,7 @@ use tokio::process::Command;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Returns `None` if the program is not installed.
-pub async fn run(program: &str, args: &[&str]) -> Result<Option<Output>, String> {
+pub(crate) async fn run(program: &str, args: &[&str]) -> Result<Option<Output>, String> {
     // After `su` without a login shell, PATH lacks the directory of ufw.
     let mut path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin".into());
     path.push(":/usr/sbin");
@@ -24,7 +24,7 @@ pub async fn run(program: &str, args: &[&str]) -> Result<Option<Output>, String>
 }
 
 /// Returns the standard output of a program that must succeed.
-pub async fn checked(program: &str, args: &[&str]) -> Result<String, String> {
+pub(crate) async fn checked(program: &str, args: &[&str]) -> Result<String, String> {
     let output = run(program, args).await?.ok_or_else(|| format!("{program} is not installed"))?;
     if !output.status.success() {
         let cause = String::from_utf8_lossy(&output.stderr);

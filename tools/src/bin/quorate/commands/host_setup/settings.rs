@@ -16,25 +16,29 @@ const MAX_PORT: u16 = u16::MAX - 2;
 
 /// The required keys of `hostd.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostSettings {
+pub(crate) struct HostSettings {
     pub name: String,
     pub address: SocketAddr,
 }
 
 impl HostSettings {
-    pub fn of(config: &Config) -> HostSettings {
+    pub(crate) fn of(config: &Config) -> HostSettings {
         HostSettings { name: config.name.clone(), address: config.address }
     }
 }
 
-pub struct MachineFacts {
+pub(crate) struct MachineFacts {
     pub hostname: String,
     pub addresses: Vec<(String, IpAddr)>,
     pub source_to_site: Option<IpAddr>,
 }
 
 /// An option takes precedence over `hostd.toml`, and that over detection.
-pub fn select(requested: &HostSettingsArgs, config: &Config, machine: &MachineFacts) -> Result<HostSettings, String> {
+pub(crate) fn select(
+    requested: &HostSettingsArgs,
+    config: &Config,
+    machine: &MachineFacts,
+) -> Result<HostSettings, String> {
     let name = match &requested.host_name {
         Some(name) => name,
         None if !config.name.is_empty() => &config.name,

@@ -8,7 +8,7 @@ use overlay::UPLINK_PREFIX;
 use super::{firewall, network, program};
 
 /// `None` if ufw is inactive or not installed.
-pub async fn status() -> Result<Option<String>, String> {
+pub(crate) async fn status() -> Result<Option<String>, String> {
     let Some(output) = program::run("ufw", &["status", "verbose"]).await? else { return Ok(None) };
     let text = String::from_utf8_lossy(&output.stdout);
     match text.lines().next() {
@@ -19,7 +19,7 @@ pub async fn status() -> Result<Option<String>, String> {
 }
 
 /// The rules that the host with this cluster address lacks, as arguments of `ufw`. `None` if ufw is not active.
-pub async fn missing_rules(address: SocketAddr) -> Result<Option<Vec<String>>, String> {
+pub(crate) async fn missing_rules(address: SocketAddr) -> Result<Option<Vec<String>>, String> {
     let Some(status) = status().await? else { return Ok(None) };
     let holder = network::addresses()?.into_iter().find(|(_, known)| *known == address.ip());
     let (interface, _) = holder.ok_or("it is active, but hostd.toml has no address of this host")?;

@@ -25,7 +25,7 @@ const CONTAINER_SUFFIXES: &[&str] =
     &[".qcow2", ".qcow", ".qed", ".vmdk", ".vhd", ".vhdx", ".vdi", ".iso", ".ova", ".tar", ".tgz", ".zip", ".7z"];
 
 /// What the envelope of a package declares about the file of a disk.
-pub struct DeclaredDisk<'a> {
+pub(crate) struct DeclaredDisk<'a> {
     pub name: &'a str,
     /// As `qemu-img` names it.
     pub format: Option<&'a str>,
@@ -39,7 +39,7 @@ fn has_suffix(name: &Path, suffixes: &[&str]) -> bool {
 }
 
 impl ImageFile {
-    pub fn has_whole_sectors(&self) -> bool {
+    pub(crate) fn has_whole_sectors(&self) -> bool {
         self.bytes().is_multiple_of(SECTOR_BYTES)
     }
 

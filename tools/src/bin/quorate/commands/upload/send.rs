@@ -44,17 +44,22 @@ struct Transfer<'a> {
 
 impl ImageFile {
     /// Creates the disk that waits for this file, unless it exists.
-    pub async fn announce(&self, context: &Context, new: DiskCreate) -> Result<WriteResponse, Failure> {
+    pub(crate) async fn announce(&self, context: &Context, new: DiskCreate) -> Result<WriteResponse, Failure> {
         self.announce_with_advice(context, new, None).await
     }
 
     /// Uploads the file and waits until the disk is ready.
-    pub async fn send(&self, context: &Context, announced: &WriteResponse) -> Result<(), Failure> {
+    pub(crate) async fn send(&self, context: &Context, announced: &WriteResponse) -> Result<(), Failure> {
         self.send_with_advice(context, announced, None).await
     }
 
     /// Finishes the upload of a new VM's disk. `start_over` is the advice for a file that has changed.
-    pub async fn resume(&self, context: &Context, new: DiskCreate, start_over: &str) -> Result<WriteResponse, Failure> {
+    pub(crate) async fn resume(
+        &self,
+        context: &Context,
+        new: DiskCreate,
+        start_over: &str,
+    ) -> Result<WriteResponse, Failure> {
         let announced = self.announce_with_advice(context, new, Some(start_over)).await?;
         self.send_with_advice(context, &announced, Some(start_over)).await?;
         Ok(announced)

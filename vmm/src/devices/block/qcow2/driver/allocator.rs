@@ -51,7 +51,13 @@ pub(super) struct Allocator {
 }
 
 impl Allocator {
-    pub fn new(layout: Layout, refcounts: Refcounts, metadata: HashSet<u64>, chain: &Checked, limits: Limits) -> Self {
+    pub(crate) fn new(
+        layout: Layout,
+        refcounts: Refcounts,
+        metadata: HashSet<u64>,
+        chain: &Checked,
+        limits: Limits,
+    ) -> Self {
         let top = &chain.layers[0];
         let end = top.file_bytes.div_ceil(layout.cluster_bytes());
         Self {
@@ -68,25 +74,25 @@ impl Allocator {
         }
     }
 
-    pub fn has_metadata_in(&self, mut clusters: Range<u64>) -> bool {
+    pub(crate) fn has_metadata_in(&self, mut clusters: Range<u64>) -> bool {
         let metadata = self.metadata.borrow();
         clusters.any(|cluster| metadata.contains(&cluster))
     }
 
-    pub fn add_metadata(&self, cluster: u64) {
+    pub(crate) fn add_metadata(&self, cluster: u64) {
         self.metadata.borrow_mut().insert(cluster);
     }
 
-    pub fn remove_metadata(&self, cluster: u64) {
+    pub(crate) fn remove_metadata(&self, cluster: u64) {
         self.metadata.borrow_mut().remove(&cluster);
     }
 
-    pub async fn refcounts<'a>(&'a self, task: &'a Task) -> Result<MutexGuard<'a, Refcounts>> {
+    pub(crate) async fn refcounts<'a>(&'a self, task: &'a Task) -> Result<MutexGuard<'a, Refcounts>> {
         self.refcounts.lock(task).await
     }
 
     /// Returns at least one and at most `count` adjacent clusters.
-    pub async fn allocate(&self, task: &Task, count: u64) -> Result<Allocation> {
+    pub(crate) async fn allocate(&self, task: &Task, count: u64) -> Result<Allocation> {
         let clusters = loop {
             match self.take_free(count) {
                 Some(clusters) => break clusters,
@@ -109,7 +115,7 @@ impl Allocator {
     }
 
     /// Takes back clusters whose write has failed.
-    pub fn give_back(&self, allocation: Allocation, errno: Errno) {
+    pub(crate) fn give_back(&self, allocation: Allocation, errno: Errno) {
         // An aborted NFS write may still reach the server. These clusters stay unused until the image is reopened.
         // The loop device under an encrypted file reports it as EIO.
         if errno.raw_os_error() != ERESTARTSYS && errno != Errno::IO {
@@ -198,7 +204,7 @@ impl Allocator {
 
     /// Lowers the refcounts of clusters whose entries are gone from the disk, and frees those that reach zero. After an
     /// error the next call continues, but the clusters that were freed so far may stay unused until the image is reopened.
-    pub async fn release(
+    pub(crate) async fn release(
         &self,
         task: &Task,
         refcounts: &mut Refcounts,

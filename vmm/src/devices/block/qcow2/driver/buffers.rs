@@ -16,11 +16,11 @@ impl<'a> Buffers<'a> {
     /// # Safety
     ///
     /// The memory must stay valid for `'a`, and be writable if it is the target of a read.
-    pub unsafe fn from_raw(list: Vec<libc::iovec>) -> Self {
+    pub(crate) unsafe fn from_raw(list: Vec<libc::iovec>) -> Self {
         Self { len: list.iter().map(|part| part.iov_len as u64).sum(), list, lifetime: PhantomData }
     }
 
-    pub fn of(bytes: &'a mut [u8]) -> Self {
+    pub(crate) fn of(bytes: &'a mut [u8]) -> Self {
         // SAFETY: the slice is borrowed exclusively for `'a`.
         unsafe { Self::from_raw(vec![libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() }]) }
     }
@@ -30,7 +30,7 @@ impl<'a> Buffers<'a> {
     /// # Safety
     ///
     /// The result must only be the source of a write.
-    pub unsafe fn repeat(source: &'a AlignedBuffer, len: u64) -> Self {
+    pub(crate) unsafe fn repeat(source: &'a AlignedBuffer, len: u64) -> Self {
         let part = |at| libc::iovec {
             iov_base: source.bytes().as_ptr().cast_mut().cast(),
             iov_len: source.len().min((len - at) as usize),
@@ -42,35 +42,35 @@ impl<'a> Buffers<'a> {
     /// # Safety
     ///
     /// The result must not be used after `'a`.
-    pub unsafe fn extend_lifetime(self) -> Buffers<'static> {
+    pub(crate) unsafe fn extend_lifetime(self) -> Buffers<'static> {
         Buffers { list: self.list, len: self.len, lifetime: PhantomData }
     }
 
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub fn list(&self) -> &[libc::iovec] {
+    pub(crate) fn list(&self) -> &[libc::iovec] {
         &self.list
     }
 
     /// Whether O_DIRECT accepts a transfer at this file offset. `alignment` is a power of two.
-    pub fn is_aligned(&self, offset: u64, alignment: u64) -> bool {
+    pub(crate) fn is_aligned(&self, offset: u64, alignment: u64) -> bool {
         let bits = self.list.iter().fold(0, |bits, part| bits | part.iov_base.addr() | part.iov_len);
         (offset | bits as u64).is_multiple_of(alignment)
     }
 
-    pub fn append(&mut self, other: Self) {
+    pub(crate) fn append(&mut self, other: Self) {
         self.list.extend(other.list);
         self.len += other.len;
     }
 
     /// Splits off the first `len` bytes, or everything if there are fewer.
-    pub fn take_front(&mut self, len: u64) -> Self {
+    pub(crate) fn take_front(&mut self, len: u64) -> Self {
         if len >= self.len {
             return std::mem::take(self);
         }
@@ -89,7 +89,7 @@ impl<'a> Buffers<'a> {
         Self { list, len, lifetime: PhantomData }
     }
 
-    pub fn fill_with_zeros(self) {
+    pub(crate) fn fill_with_zeros(self) {
         for part in self.list {
             // SAFETY: the memory is valid and writable for `'a`.
             unsafe { part.iov_base.cast::<u8>().write_bytes(0, part.iov_len) };
@@ -97,7 +97,7 @@ impl<'a> Buffers<'a> {
     }
 
     /// Fills the start of `target`, which must not be shorter than the buffers.
-    pub fn copy_to(self, mut target: &mut [u8]) {
+    pub(crate) fn copy_to(self, mut target: &mut [u8]) {
         for part in self.list {
             let (bytes, rest) = target.split_at_mut(part.iov_len);
             // SAFETY: the memory is valid for `'a`, and `target` is borrowed exclusively, so it is not part of it.
@@ -107,7 +107,7 @@ impl<'a> Buffers<'a> {
     }
 
     /// Copies the start of `source`, which must not be shorter than the buffers.
-    pub fn fill_from(self, mut source: &[u8]) {
+    pub(crate) fn fill_from(self, mut source: &[u8]) {
         for part in self.list {
             let (bytes, rest) = source.split_at(part.iov_len);
             // SAFETY: the memory is valid and writable for `'a`, so `source` cannot be part of it.

@@ -36,18 +36,18 @@ pub(super) struct SliceCache {
 }
 
 impl SliceCache {
-    pub fn new(limits: Limits) -> Self {
+    pub(crate) fn new(limits: Limits) -> Self {
         Self { slices: HashMap::new(), clock: VecDeque::new(), bytes: 0, limits }
     }
 
-    pub fn get(&mut self, key: Key) -> Option<Slice> {
+    pub(crate) fn get(&mut self, key: Key) -> Option<Slice> {
         let cached = self.slices.get_mut(&key)?;
         cached.was_used = true;
         Some(Rc::clone(&cached.slice))
     }
 
     /// The key must not be cached yet.
-    pub fn insert(&mut self, key: Key, slice: Slice) {
+    pub(crate) fn insert(&mut self, key: Key, slice: Slice) {
         let bytes = size_of_val(&*slice) as u64;
         self.bytes += bytes;
         TOTAL_BYTES.fetch_add(bytes, Ordering::Relaxed);

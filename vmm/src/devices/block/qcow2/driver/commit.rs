@@ -51,21 +51,21 @@ fn push_run(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
 }
 
 impl Changes {
-    pub fn set_entry(&mut self, layout: Layout, slice: &Slice, offset: u64, entry: u64) {
+    pub(crate) fn set_entry(&mut self, layout: Layout, slice: &Slice, offset: u64, entry: u64) {
         if slice[layout.index_in_slice(offset)].replace(entry) != entry {
             self.slices.entry(offset - offset % layout.slice_span()).or_insert_with(|| Slice::clone(slice));
         }
     }
 
-    pub fn allocate(&mut self, clusters: Range<u64>) {
+    pub(crate) fn allocate(&mut self, clusters: Range<u64>) {
         push_run(&mut self.allocated, clusters);
     }
 
-    pub fn release(&mut self, clusters: Range<u64>) {
+    pub(crate) fn release(&mut self, clusters: Range<u64>) {
         push_run(&mut self.released, clusters);
     }
 
-    pub fn replace_table(&mut self, l1_index: usize, old_cluster: Option<u64>) {
+    pub(crate) fn replace_table(&mut self, l1_index: usize, old_cluster: Option<u64>) {
         self.l1_indexes.insert(l1_index);
         self.replaced_tables.extend(old_cluster);
     }
@@ -81,12 +81,12 @@ impl Changes {
 
 impl Disk {
     /// Makes all completed requests durable. Flushes that arrive during a commit share the next one.
-    pub async fn flush(&self, task: &Task) -> Result<()> {
+    pub(crate) async fn flush(&self, task: &Task) -> Result<()> {
         self.commit_in_turn(task, CommitKind::Flush).await
     }
 
     /// A flush after which nothing of this image stays in the page cache.
-    pub async fn settle(&self, task: &Task) -> Result<()> {
+    pub(crate) async fn settle(&self, task: &Task) -> Result<()> {
         self.commit_in_turn(task, CommitKind::Drain).await?;
         // Syncs the refcounts that the first commit has lowered.
         self.commit_in_turn(task, CommitKind::Drain).await
@@ -104,7 +104,7 @@ impl Disk {
     }
 
     /// Bounds the memory for changes, and the time that a drain needs to write them.
-    pub async fn commit_if_large(&self, task: &Task) -> Result<()> {
+    pub(crate) async fn commit_if_large(&self, task: &Task) -> Result<()> {
         let is_large = {
             let Changes { slices, allocated, released, .. } = &*self.changes.borrow();
             slices.len() > self.limits.changed_slices || allocated.len() + released.len() > self.limits.changed_runs

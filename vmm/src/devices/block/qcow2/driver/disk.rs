@@ -57,7 +57,7 @@ pub(super) fn new_buffer(len: u64) -> Result<AlignedBuffer> {
 }
 
 impl Disk {
-    pub fn new(
+    pub(crate) fn new(
         layers: Vec<Layer>,
         has_closed_backing: bool,
         layout: Layout,
@@ -86,12 +86,12 @@ impl Disk {
     }
 
     /// The top's L1 entry for a guest offset.
-    pub fn l1_entry(&self, offset: u64) -> &Cell<u64> {
+    pub(crate) fn l1_entry(&self, offset: u64) -> &Cell<u64> {
         &self.layers[0].l1[self.layout.table_index(offset)]
     }
 
     /// Zeros, as the source of a write.
-    pub fn zeros(&self, len: u64) -> Result<Buffers<'_>> {
+    pub(crate) fn zeros(&self, len: u64) -> Result<Buffers<'_>> {
         let zeros = match self.zeros.get() {
             Some(zeros) => zeros,
             None => new_buffer(ZEROS_BYTES).map(|buffer| self.zeros.get_or_init(|| buffer))?,
@@ -102,7 +102,7 @@ impl Disk {
 
     /// The slice that maps a guest offset in a qcow2 layer, or `None` if there is no L2 table. The caller holds a range
     /// lock, so the table is not replaced meanwhile.
-    pub async fn slice(&self, task: &Task, layer: usize, layout: Layout, offset: u64) -> Result<Option<Slice>> {
+    pub(crate) async fn slice(&self, task: &Task, layer: usize, layout: Layout, offset: u64) -> Result<Option<Slice>> {
         let Some(table) = format::table_offset(self.layers[layer].l1[layout.table_index(offset)].get()) else {
             return Ok(None);
         };
@@ -126,7 +126,7 @@ impl Disk {
 
     /// Decodes the entry of a guest offset. An image is untrusted: an entry of the top that points to metadata would
     /// let the guest overwrite or free it.
-    pub fn entry(&self, layer: usize, layout: Layout, slice: &Slice, offset: u64) -> Result<Entry> {
+    pub(crate) fn entry(&self, layer: usize, layout: Layout, slice: &Slice, offset: u64) -> Result<Entry> {
         let raw = slice[layout.index_in_slice(offset)].get();
         let is_safe = |entry: &Entry| layer > 0 || !self.allocator.has_metadata_in(layout.clusters_of(*entry));
         let damage = || self.damaged(layer, offset, "its L2 entry is invalid or points to metadata");
@@ -134,7 +134,7 @@ impl Disk {
     }
 
     /// Logs only the first damage, because the guest could repeat the request without limit.
-    pub fn damaged(&self, layer: usize, offset: u64, cause: &str) -> Errno {
+    pub(crate) fn damaged(&self, layer: usize, offset: u64, cause: &str) -> Errno {
         if !self.has_reported_damage.replace(true) {
             tracing::error!(
                 path = %self.layers[layer].path.display(),
@@ -147,7 +147,7 @@ impl Disk {
 
     /// Returns the mapping at the start of `range` and how many bytes of the range it covers. The offset of
     /// [`Entry::Data`] is that of the first byte. Below the last layer, everything is zero.
-    pub async fn extent(&self, task: &Task, layer: usize, range: Range<u64>) -> Result<(Entry, u64)> {
+    pub(crate) async fn extent(&self, task: &Task, layer: usize, range: Range<u64>) -> Result<(Entry, u64)> {
         let start = range.start;
         let Some(image) = self.layers.get(layer).filter(|image| start < image.bytes) else {
             return Ok((Entry::Zero { offset: 0, is_owned: false }, range.end - start));
@@ -183,7 +183,7 @@ impl Disk {
     }
 
     /// Whether the tables alone show that a range reads as zeros.
-    pub async fn is_mapped_to_zeros(&self, task: &Task, range: Range<u64>) -> Result<bool> {
+    pub(crate) async fn is_mapped_to_zeros(&self, task: &Task, range: Range<u64>) -> Result<bool> {
         let mut unresolved = vec![(0, range)];
         while let Some((layer, range)) = unresolved.pop() {
             let (entry, len) = self.extent(task, layer, range.clone()).await?;

@@ -42,7 +42,7 @@ pub(super) enum Entry {
 
 impl Entry {
     /// The cluster that a write can use without allocating.
-    pub fn owned_offset(self) -> Option<u64> {
+    pub(crate) fn owned_offset(self) -> Option<u64> {
         match self {
             Self::Zero { offset, is_owned: true } | Self::Data { offset, is_owned: true } if offset != 0 => {
                 Some(offset)
@@ -73,39 +73,39 @@ pub(super) fn is_table_owned(l1_entry: u64) -> bool {
 }
 
 impl Layout {
-    pub fn cluster_bytes(self) -> u64 {
+    pub(crate) fn cluster_bytes(self) -> u64 {
         1 << self.cluster_bits
     }
 
     /// The unit in which tables are read and written.
-    pub fn slice_bytes(self) -> u64 {
+    pub(crate) fn slice_bytes(self) -> u64 {
         self.cluster_bytes().min(PAGE_BYTES)
     }
 
     /// The guest bytes that a slice of an L2 table maps.
-    pub fn slice_span(self) -> u64 {
+    pub(crate) fn slice_span(self) -> u64 {
         (self.slice_bytes() / 8) << self.cluster_bits
     }
 
     /// The guest bytes that an L2 table maps.
-    pub fn table_span(self) -> u64 {
+    pub(crate) fn table_span(self) -> u64 {
         1 << (2 * self.cluster_bits - 3)
     }
 
-    pub fn table_index(self, guest_offset: u64) -> usize {
+    pub(crate) fn table_index(self, guest_offset: u64) -> usize {
         (guest_offset / self.table_span()) as usize
     }
 
-    pub fn index_in_slice(self, guest_offset: u64) -> usize {
+    pub(crate) fn index_in_slice(self, guest_offset: u64) -> usize {
         ((guest_offset % self.slice_span()) >> self.cluster_bits) as usize
     }
 
-    pub fn slice_offset_in_table(self, guest_offset: u64) -> u64 {
+    pub(crate) fn slice_offset_in_table(self, guest_offset: u64) -> u64 {
         guest_offset % self.table_span() / self.slice_span() * self.slice_bytes()
     }
 
     /// `None` for an invalid entry. Reserved bits are ignored, as in QEMU.
-    pub fn decode(self, entry: u64) -> Option<Entry> {
+    pub(crate) fn decode(self, entry: u64) -> Option<Entry> {
         if entry & COMPRESSED != 0 {
             // The bits above the offset count the sectors after the one in which the data starts.
             let offset_bits = 62 - (self.cluster_bits - 8);
@@ -123,7 +123,7 @@ impl Layout {
     }
 
     /// The clusters of the file in whose refcounts an entry is counted.
-    pub fn clusters_of(self, entry: Entry) -> Range<u64> {
+    pub(crate) fn clusters_of(self, entry: Entry) -> Range<u64> {
         let (offset, len) = match entry {
             Entry::Unallocated | Entry::Zero { offset: 0, .. } => return 0..0,
             Entry::Zero { offset, .. } | Entry::Data { offset, .. } => (offset, 1),

@@ -40,7 +40,7 @@ pub(super) enum Operation<'a> {
 
 impl Operation<'_> {
     /// The offset and length of the part of the top file that may change.
-    pub fn changed_range(&self) -> Option<(u64, u64)> {
+    pub(crate) fn changed_range(&self) -> Option<(u64, u64)> {
         match self {
             Self::Write { offset, buffers } => Some((*offset, buffers.len())),
             Self::Preallocate { offset, len } | Self::Punch { offset, len } => Some((*offset, *len)),

@@ -32,25 +32,29 @@ fn is_free(ranges: &RefCell<Slab<Range<u64>>>, range: &Range<u64>) -> bool {
 }
 
 impl RangeLocks {
-    pub async fn shared<'a>(&'a self, task: &'a Task, range: Range<u64>) -> Result<RangeGuard<'a>> {
+    pub(crate) async fn shared<'a>(&'a self, task: &'a Task, range: Range<u64>) -> Result<RangeGuard<'a>> {
         task.wait_until(|| is_free(&self.exclusive, &range)).await?;
         let key = self.shared.borrow_mut().insert(range);
         Ok(RangeGuard { task, ranges: &self.shared, key })
     }
 
     /// Takes all ranges at once: holding one while waiting for the next could deadlock.
-    pub async fn all_shared<'a>(&'a self, task: &'a Task, ranges: Vec<Range<u64>>) -> Result<Vec<RangeGuard<'a>>> {
+    pub(crate) async fn all_shared<'a>(
+        &'a self,
+        task: &'a Task,
+        ranges: Vec<Range<u64>>,
+    ) -> Result<Vec<RangeGuard<'a>>> {
         task.wait_until(|| ranges.iter().all(|range| is_free(&self.exclusive, range))).await?;
         let lock = |range| RangeGuard { task, ranges: &self.shared, key: self.shared.borrow_mut().insert(range) };
         Ok(ranges.into_iter().map(lock).collect())
     }
 
     /// Waits until no exclusive lock overlaps the range, or until another task has made the lock unnecessary.
-    pub async fn wait_for(&self, task: &Task, range: &Range<u64>, is_done: impl Fn() -> bool) -> Result<()> {
+    pub(crate) async fn wait_for(&self, task: &Task, range: &Range<u64>, is_done: impl Fn() -> bool) -> Result<()> {
         task.wait_until(|| is_done() || is_free(&self.exclusive, range)).await
     }
 
-    pub async fn exclusive<'a>(&'a self, task: &'a Task, range: Range<u64>) -> Result<RangeGuard<'a>> {
+    pub(crate) async fn exclusive<'a>(&'a self, task: &'a Task, range: Range<u64>) -> Result<RangeGuard<'a>> {
         task.wait_until(|| is_free(&self.exclusive, &range)).await?;
         let key = self.exclusive.borrow_mut().insert(range.clone());
         let guard = RangeGuard { task, ranges: &self.exclusive, key };
@@ -77,11 +81,11 @@ pub(super) struct MutexGuard<'a, T> {
 }
 
 impl<T> Mutex<T> {
-    pub fn new(value: T) -> Self {
+    pub(crate) fn new(value: T) -> Self {
         Self(RefCell::new(Some(value)))
     }
 
-    pub async fn lock<'a>(&'a self, task: &'a Task) -> Result<MutexGuard<'a, T>> {
+    pub(crate) async fn lock<'a>(&'a self, task: &'a Task) -> Result<MutexGuard<'a, T>> {
         task.wait_until(|| self.0.borrow().is_some()).await?;
         Ok(MutexGuard { task, mutex: self, value: self.0.take() })
     }
@@ -121,12 +125,12 @@ pub(super) struct Reservation<'a> {
 }
 
 impl Budget {
-    pub fn new(limit_bytes: u64) -> Self {
+    pub(crate) fn new(limit_bytes: u64) -> Self {
         Self { limit_bytes, used_bytes: Cell::new(0) }
     }
 
     /// A single reservation may exceed the limit.
-    pub async fn reserve<'a>(&'a self, task: &'a Task, bytes: u64) -> Result<Reservation<'a>> {
+    pub(crate) async fn reserve<'a>(&'a self, task: &'a Task, bytes: u64) -> Result<Reservation<'a>> {
         task.wait_until(|| self.used_bytes.get() == 0 || self.used_bytes.get() + bytes <= self.limit_bytes).await?;
         self.used_bytes.update(|used| used + bytes);
         Ok(Reservation { task, budget: self, bytes })

@@ -15,13 +15,13 @@ const MAX_OPERATIONS: usize = 256;
 const INFLATE_STEP_BYTES: usize = 16 << 10;
 
 impl Disk {
-    pub async fn read(&self, task: &Task, offset: u64, buffers: Buffers<'_>) -> Result<()> {
+    pub(crate) async fn read(&self, task: &Task, offset: u64, buffers: Buffers<'_>) -> Result<()> {
         let _lock = self.locks.shared(task, offset..offset + buffers.len()).await?;
         self.read_locked(task, [(offset, buffers)]).await
     }
 
     /// Reads several ranges concurrently. The caller holds a lock on them.
-    pub async fn read_locked<'a>(
+    pub(crate) async fn read_locked<'a>(
         &self,
         task: &Task,
         ranges: impl IntoIterator<Item = (u64, Buffers<'a>)>,

@@ -46,27 +46,27 @@ pub(super) struct Refcounts {
 }
 
 impl Refcounts {
-    pub fn new(layout: Layout, order: u32, table_offset: u64, table: Vec<u64>) -> Self {
+    pub(crate) fn new(layout: Layout, order: u32, table_offset: u64, table: Vec<u64>) -> Self {
         let (blocks, unreferenced) = (BTreeMap::new(), Vec::new());
         Self { layout, order, table_offset, table, blocks, scanned_end: 0, unreferenced }
     }
 
-    pub fn clusters_per_block(&self) -> u64 {
+    pub(crate) fn clusters_per_block(&self) -> u64 {
         (self.layout.cluster_bytes() * 8) >> self.order
     }
 
     /// The clusters that a block counts. `None` beyond the largest possible file.
-    pub fn clusters_of(&self, index: usize) -> Option<Range<u64>> {
+    pub(crate) fn clusters_of(&self, index: usize) -> Option<Range<u64>> {
         let start = index as u64 * self.clusters_per_block();
         let end = start + self.clusters_per_block();
         (end <= format::MAX_FILE_BYTES >> self.layout.cluster_bits).then_some(start..end)
     }
 
-    pub fn table_entries(&self) -> usize {
+    pub(crate) fn table_entries(&self) -> usize {
         self.table.len()
     }
 
-    pub fn has_block(&self, index: usize) -> bool {
+    pub(crate) fn has_block(&self, index: usize) -> bool {
         self.table.get(index).is_some_and(|offset| *offset != 0)
     }
 
@@ -85,7 +85,7 @@ impl Refcounts {
     }
 
     /// Changes a refcount in memory, and returns its old value. A cluster without a block has the refcount 0.
-    pub async fn update(&mut self, task: &Task, cluster: u64, change: impl FnOnce(u64) -> u64) -> Result<u64> {
+    pub(crate) async fn update(&mut self, task: &Task, cluster: u64, change: impl FnOnce(u64) -> u64) -> Result<u64> {
         let (index, in_block) = ((cluster / self.clusters_per_block()) as usize, cluster % self.clusters_per_block());
         if !self.has_block(index) {
             return Ok(0);
@@ -101,14 +101,14 @@ impl Refcounts {
     }
 
     /// Writes a refcount of 1 for newly allocated clusters.
-    pub async fn count_new(&mut self, task: &Task, runs: &[Range<u64>]) -> Result<()> {
+    pub(crate) async fn count_new(&mut self, task: &Task, runs: &[Range<u64>]) -> Result<()> {
         for cluster in runs.iter().cloned().flatten() {
             self.update(task, cluster, |_| 1).await?;
         }
         self.write_changed(task).await
     }
 
-    pub async fn write_changed(&mut self, task: &Task) -> Result<()> {
+    pub(crate) async fn write_changed(&mut self, task: &Task) -> Result<()> {
         let writes = self.blocks.iter_mut().filter_map(|(index, block)| {
             let part = format::widen(block.changed.as_ref()?, self.layout.slice_bytes());
             let buffers = Buffers::of(&mut block.bytes.bytes_mut()[part.start as usize..part.end as usize]);
@@ -120,7 +120,12 @@ impl Refcounts {
     }
 
     /// The runs of free clusters among `clusters`, which an existing block counts.
-    pub async fn free_runs(&mut self, task: &Task, index: usize, clusters: Range<u64>) -> Result<Vec<Range<u64>>> {
+    pub(crate) async fn free_runs(
+        &mut self,
+        task: &Task,
+        index: usize,
+        clusters: Range<u64>,
+    ) -> Result<Vec<Range<u64>>> {
         let (order, first) = (self.order, index as u64 * self.clusters_per_block());
         let block = self.block(task, index).await?.bytes.bytes();
         let mut runs: Vec<Range<u64>> = Vec::new();
@@ -139,7 +144,7 @@ impl Refcounts {
 
     /// Uses the first clusters that the current table cannot count, which are therefore free. `None` if QEMU would
     /// reject a larger table.
-    pub fn plan_growth(&self, factor: u64) -> Option<TableGrowth> {
+    pub(crate) fn plan_growth(&self, factor: u64) -> Option<TableGrowth> {
         let (bits, entries) = (self.layout.cluster_bits, self.table.len() as u64);
         let table = (self.table_clusters() * factor).min(MAX_REFTABLE_BYTES >> bits);
         // Each block also counts one block.
@@ -153,7 +158,7 @@ impl Refcounts {
     ///
     /// After an error the header may point to either table. Both stay valid: the old one is full, so it no longer
     /// changes, and the next attempt writes the same bytes to the same place.
-    pub async fn grow(&mut self, task: &Task, TableGrowth { blocks, table }: TableGrowth) -> Result<Range<u64>> {
+    pub(crate) async fn grow(&mut self, task: &Task, TableGrowth { blocks, table }: TableGrowth) -> Result<Range<u64>> {
         let (bits, new_clusters, table_clusters) =
             (self.layout.cluster_bits, table.end - blocks.start, table.end - table.start);
         let mut entries = self.table.clone();
@@ -181,7 +186,7 @@ impl Refcounts {
 
     /// Creates a missing block in the first cluster that it counts. The table entry becomes durable with the first sync
     /// of the next commit, so before any L2 entry that depends on it.
-    pub async fn create_block(&mut self, task: &Task, index: usize, cluster: u64) -> Result<()> {
+    pub(crate) async fn create_block(&mut self, task: &Task, index: usize, cluster: u64) -> Result<()> {
         let offset = cluster << self.layout.cluster_bits;
         let mut block = new_buffer(self.layout.cluster_bytes())?;
         format::set_refcount(block.bytes_mut(), 0, self.order, 1);

@@ -84,12 +84,12 @@ pub(super) struct Task {
 impl Task {
     /// Executes the operations in any order, and leaves none in flight even if one fails. Transfers are complete: a
     /// read beyond the end of its file returns zeros.
-    pub async fn run<'a>(&self, operations: impl IntoIterator<Item = Operation<'a>>) -> Result<()> {
+    pub(crate) async fn run<'a>(&self, operations: impl IntoIterator<Item = Operation<'a>>) -> Result<()> {
         self.sectors.run(self, operations.into_iter().collect()).await
     }
 
     /// Like [`run`](Self::run), but passes the operations to the kernel unchanged, and all at once.
-    pub async fn run_aligned<'a>(&self, operations: impl IntoIterator<Item = Operation<'a>>) -> Result<()> {
+    pub(crate) async fn run_aligned<'a>(&self, operations: impl IntoIterator<Item = Operation<'a>>) -> Result<()> {
         for operation in operations {
             self.queue(operation)?;
         }
@@ -126,7 +126,7 @@ impl Task {
     }
 
     /// Makes all completed changes of the top file durable. Only one task may call this at a time.
-    pub async fn sync(&self) -> Result<()> {
+    pub(crate) async fn sync(&self) -> Result<()> {
         if !std::mem::take(&mut self.scheduler.borrow_mut().needs_sync) {
             return Ok(());
         }
@@ -134,7 +134,7 @@ impl Task {
     }
 
     /// Evaluates `is_met` now and after each [`wake_waiting`](Self::wake_waiting) of another task.
-    pub async fn wait_until(&self, is_met: impl Fn() -> bool) -> Result<()> {
+    pub(crate) async fn wait_until(&self, is_met: impl Fn() -> bool) -> Result<()> {
         poll_fn(|_| {
             if is_met() {
                 return Poll::Ready(Ok(()));
@@ -150,7 +150,7 @@ impl Task {
     }
 
     /// Lets the disk thread handle its commands before a long computation. One such task continues for each `reap`.
-    pub async fn yield_now(&self) -> Result<()> {
+    pub(crate) async fn yield_now(&self) -> Result<()> {
         let mut has_yielded = false;
         poll_fn(|_| {
             let mut scheduler = self.scheduler.borrow_mut();
@@ -166,7 +166,7 @@ impl Task {
         .await
     }
 
-    pub fn wake_waiting(&self) {
+    pub(crate) fn wake_waiting(&self) {
         self.scheduler.borrow_mut().wake_waiting();
     }
 }
@@ -182,7 +182,7 @@ pub(super) struct Runtime<K> {
 }
 
 impl<K: Kernel> Runtime<K> {
-    pub fn new(kernel: K, sectors: Sectors) -> Self {
+    pub(crate) fn new(kernel: K, sectors: Sectors) -> Self {
         Self {
             kernel,
             scheduler: Rc::default(),
@@ -194,12 +194,16 @@ impl<K: Kernel> Runtime<K> {
         }
     }
 
-    pub fn completions(&self) -> &EventFd {
+    pub(crate) fn completions(&self) -> &EventFd {
         self.kernel.completions()
     }
 
     /// Adds a task, which starts with the next [`submit`](Self::submit).
-    pub fn spawn<F: Future<Output = Result<u64>> + 'static>(&mut self, token: Token, body: impl FnOnce(Task) -> F) {
+    pub(crate) fn spawn<F: Future<Output = Result<u64>> + 'static>(
+        &mut self,
+        token: Token,
+        body: impl FnOnce(Task) -> F,
+    ) {
         let mut scheduler = self.scheduler.borrow_mut();
         let id = scheduler.tasks.vacant_key();
         let future =
@@ -209,7 +213,7 @@ impl<K: Kernel> Runtime<K> {
         scheduler.ready.push_back(id);
     }
 
-    pub fn submit(&mut self) -> io::Result<()> {
+    pub(crate) fn submit(&mut self) -> io::Result<()> {
         let submitted = self.advance();
         self.signal_remaining_work();
         submitted
@@ -221,7 +225,7 @@ impl<K: Kernel> Runtime<K> {
         }
     }
 
-    pub fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+    pub(crate) fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
         let mut in_kernel = Vec::new();
         {
             let scheduler = &mut *self.scheduler.borrow_mut();
@@ -245,7 +249,7 @@ impl<K: Kernel> Runtime<K> {
         self.submit().and(canceled)
     }
 
-    pub fn reap(&mut self, ended: &mut Vec<Completion>) {
+    pub(crate) fn reap(&mut self, ended: &mut Vec<Completion>) {
         let mut reaped = std::mem::take(&mut self.reaped);
         self.kernel.reap(&mut reaped);
         for completion in reaped.drain(..) {

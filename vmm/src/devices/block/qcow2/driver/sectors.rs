@@ -23,7 +23,7 @@ pub(super) struct Sectors {
 }
 
 impl Sectors {
-    pub fn new(alignments: Vec<u64>, buffer_bytes: u64) -> Self {
+    pub(crate) fn new(alignments: Vec<u64>, buffer_bytes: u64) -> Self {
         let max_bounce_bytes = (buffer_bytes / 8).next_multiple_of(format::PAGE_BYTES);
         Self {
             alignments,
@@ -33,7 +33,7 @@ impl Sectors {
         }
     }
 
-    pub async fn run(&self, task: &Task, operations: Vec<Operation<'_>>) -> Result<()> {
+    pub(crate) async fn run(&self, task: &Task, operations: Vec<Operation<'_>>) -> Result<()> {
         let top = self.alignments[0];
         let (mut aligned, mut written, mut reads, mut writes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for operation in operations {

@@ -32,7 +32,7 @@ enum Padding {
 }
 
 impl Disk {
-    pub async fn write(&self, task: &Task, offset: u64, mut buffers: Buffers<'_>) -> Result<()> {
+    pub(crate) async fn write(&self, task: &Task, offset: u64, mut buffers: Buffers<'_>) -> Result<()> {
         for part in format::split(offset..offset + buffers.len(), self.layout.slice_span()) {
             let data = buffers.take_front(part.end - part.start);
             self.write_in_slice(task, part, data).await?;
@@ -183,13 +183,13 @@ impl Disk {
     }
 
     /// The caller has called [`own_table`](Self::own_table) and holds a range lock.
-    pub async fn top_slice(&self, task: &Task, offset: u64) -> Result<Slice> {
+    pub(crate) async fn top_slice(&self, task: &Task, offset: u64) -> Result<Slice> {
         self.slice(task, 0, self.layout, offset).await?.ok_or(Errno::IO)
     }
 
     /// Creates the L2 table for a guest offset, or copies one that an internal snapshot shares. The table is written
     /// now, so that a commit never needs space.
-    pub async fn own_table(&self, task: &Task, offset: u64) -> Result<()> {
+    pub(crate) async fn own_table(&self, task: &Task, offset: u64) -> Result<()> {
         let entry = self.l1_entry(offset);
         let span = format::widen(&(offset..offset + 1), self.layout.table_span());
         self.locks.wait_for(task, &span, || format::is_table_owned(entry.get())).await?;

@@ -10,11 +10,11 @@ use super::runtime::Task;
 
 impl Disk {
     /// Frees the clusters that a range covers completely. The rest of the range keeps its data.
-    pub async fn discard(&self, task: &Task, range: Range<u64>) -> Result<()> {
+    pub(crate) async fn discard(&self, task: &Task, range: Range<u64>) -> Result<()> {
         self.zero_clusters(task, self.whole_clusters(&range), true).await
     }
 
-    pub async fn write_zeros(&self, task: &Task, range: Range<u64>, unmap: bool) -> Result<()> {
+    pub(crate) async fn write_zeros(&self, task: &Task, range: Range<u64>, unmap: bool) -> Result<()> {
         if !self.layout.has_zero_flag {
             // Version 2 has no zero clusters, so the zeros are written as data, as QEMU does.
             for part in format::split(range, self.layout.cluster_bytes()) {

@@ -16,10 +16,10 @@ use crate::devices::block::disk::AlignedBuffer;
 use crate::devices::block::qcow2::chain::{Checked, Layer};
 use crate::devices::block::qcow2::interop_tests::Images;
 
-pub const TOP: &str = "top.qcow2";
+pub(crate) const TOP: &str = "top.qcow2";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Request {
+pub(crate) enum Request {
     Read,
     Write,
     DurableWrite,
@@ -37,7 +37,7 @@ struct Pending {
     update: Option<usize>,
 }
 
-pub struct Guest {
+pub(crate) struct Guest {
     pub images: Images,
     pub disk: SimulatedDisk,
     pub backend: Qcow2<SimulatedDisk>,
@@ -50,25 +50,25 @@ pub struct Guest {
     flushed: Time,
 }
 
-pub fn qemu_img(images: &Images, arguments: &str) -> String {
+pub(crate) fn qemu_img(images: &Images, arguments: &str) -> String {
     images.qemu_img(&arguments.split_whitespace().collect::<Vec<_>>())
 }
 
 /// What QEMU reads from an image.
-pub fn read_with_qemu(images: &Images, options: &str, name: &str) -> Vec<u8> {
+pub(crate) fn read_with_qemu(images: &Images, options: &str, name: &str) -> Vec<u8> {
     qemu_img(images, &format!("convert -f qcow2 -O raw {options} {name} found.raw"));
     fs::read(images.path("found.raw")).unwrap()
 }
 
 impl Guest {
-    pub fn on_new_image(options: &str, bytes: usize) -> Self {
+    pub(crate) fn on_new_image(options: &str, bytes: usize) -> Self {
         let images = Images::new();
         qemu_img(&images, &format!("create -f qcow2 -o {options} {TOP} {bytes}"));
         Self::open(images, &[], None, LIMITS)
     }
 
     /// Opens [`TOP`] with these backing images.
-    pub fn open(images: Images, backing: &[&str], alignment: Option<usize>, limits: Limits) -> Self {
+    pub(crate) fn open(images: Images, backing: &[&str], alignment: Option<usize>, limits: Limits) -> Self {
         let initial = read_with_qemu(&images, "", TOP);
         let names = || [TOP].into_iter().chain(backing.iter().copied());
         let layers = names().map(|name| {
@@ -84,12 +84,12 @@ impl Guest {
         Self { images, disk, backend, bytes, results, history: History::new(initial), pending, now: 0, flushed: 0 }
     }
 
-    pub fn pending(&self) -> Vec<Token> {
+    pub(crate) fn pending(&self) -> Vec<Token> {
         self.pending.keys().copied().collect()
     }
 
     /// Starts a request whose data is in several buffers.
-    pub fn start(&mut self, request: Request, range: Range<usize>) -> Token {
+    pub(crate) fn start(&mut self, request: Request, range: Range<usize>) -> Token {
         self.now += 1;
         let (token, sectors) = (self.now as Token, range.start / SECTOR..range.end / SECTOR);
         let is_write = matches!(request, Request::Write | Request::DurableWrite);
@@ -122,7 +122,7 @@ impl Guest {
         token
     }
 
-    pub fn reap(&mut self) {
+    pub(crate) fn reap(&mut self) {
         let mut ended = Vec::new();
         self.backend.reap(&mut ended);
         while self.backend.completions().read().is_ok() {
@@ -150,7 +150,7 @@ impl Guest {
     }
 
     /// Completes operations until only those that `holds` accepts are in flight.
-    pub fn run_except(&mut self, holds: impl Fn(&InFlight) -> bool) {
+    pub(crate) fn run_except(&mut self, holds: impl Fn(&InFlight) -> bool) {
         loop {
             let Some(position) = self.disk.storage().in_flight.iter().position(|it| !holds(it)) else { return };
             self.disk.storage().complete(position, usize::MAX, None);
@@ -158,19 +158,19 @@ impl Guest {
         }
     }
 
-    pub fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         self.run_except(|_| false);
         assert_eq!(self.pending(), [] as [Token; 0], "these requests are stuck");
     }
 
-    pub fn execute(&mut self, request: Request, range: Range<usize>) -> i64 {
+    pub(crate) fn execute(&mut self, request: Request, range: Range<usize>) -> i64 {
         let token = self.start(request, range);
         self.run();
         self.results[&token]
     }
 
     /// QEMU must find no error in this copy of the top, and all data that was flushed.
-    pub fn assert_recoverable(&self, top: &[u8], may_leak: bool) {
+    pub(crate) fn assert_recoverable(&self, top: &[u8], may_leak: bool) {
         fs::write(self.images.path("copy.qcow2"), top).unwrap();
         let path = self.images.path("copy.qcow2");
         let check = Command::new("qemu-img").args(["check", "-f", "qcow2"]).arg(path).output().unwrap();
@@ -182,7 +182,7 @@ impl Guest {
     }
 
     /// Drains the disk, which must leave a durable image without leaks.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.run();
         assert_eq!(self.execute(Request::Read, 0..self.bytes), self.bytes as i64);
         assert_eq!(self.execute(Request::Settle, 0..0), 0);

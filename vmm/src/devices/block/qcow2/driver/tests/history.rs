@@ -3,10 +3,10 @@
 use super::simulated_disk::SECTOR;
 
 /// A point in the order of events.
-pub type Time = usize;
+pub(crate) type Time = usize;
 
 #[derive(Debug, Clone, Copy)]
-pub struct Update {
+pub(crate) struct Update {
     /// See [`content`].
     pub value: u32,
     pub began: Time,
@@ -17,12 +17,12 @@ pub struct Update {
 }
 
 /// The content of a sector, which differs for each sector and each value. The value 0 is all zeros.
-pub fn content(value: u32, sector: usize) -> Vec<u8> {
+pub(crate) fn content(value: u32, sector: usize) -> Vec<u8> {
     let word = if value == 0 { 0 } else { u64::from(value) << 32 | sector as u64 };
     word.to_le_bytes().repeat(SECTOR / 8)
 }
 
-pub struct History {
+pub(crate) struct History {
     pub updates: Vec<Update>,
     /// By sector, the indexes of its updates.
     by_sector: Vec<Vec<usize>>,
@@ -30,11 +30,11 @@ pub struct History {
 }
 
 impl History {
-    pub fn new(initial: Vec<u8>) -> Self {
+    pub(crate) fn new(initial: Vec<u8>) -> Self {
         Self { updates: Vec::new(), by_sector: vec![Vec::new(); initial.len() / SECTOR], initial }
     }
 
-    pub fn begin(&mut self, sectors: std::ops::Range<usize>, update: Update) -> usize {
+    pub(crate) fn begin(&mut self, sectors: std::ops::Range<usize>, update: Update) -> usize {
         self.by_sector[sectors].iter_mut().for_each(|updates| updates.push(self.updates.len()));
         self.updates.push(update);
         self.updates.len() - 1
@@ -42,7 +42,12 @@ impl History {
 
     /// Returns the first sector that holds something else than the latest update for which `is_binding` is true, or an
     /// update that overlapped or followed it.
-    pub fn first_wrong(&self, first: usize, found: &[u8], is_binding: impl Fn(&Update) -> bool) -> Option<usize> {
+    pub(crate) fn first_wrong(
+        &self,
+        first: usize,
+        found: &[u8],
+        is_binding: impl Fn(&Update) -> bool,
+    ) -> Option<usize> {
         let is_right = |sector: usize, found: &[u8]| {
             let updates = || self.by_sector[sector].iter().map(|index| &self.updates[*index]);
             let binding = updates().filter(|update| update.is_certain && is_binding(update));

@@ -11,10 +11,10 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 use super::super::kernel::{Kernel, Operation};
 use crate::devices::block::backend::{Completion, Token};
 
-pub const SECTOR: usize = 512;
+pub(crate) const SECTOR: usize = 512;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Read,
     Write,
     Sync,
@@ -23,7 +23,7 @@ pub enum Kind {
 }
 
 #[derive(Debug, Clone)]
-pub struct InFlight {
+pub(crate) struct InFlight {
     token: Token,
     pub kind: Kind,
     layer: usize,
@@ -44,7 +44,7 @@ struct Change {
 }
 
 #[derive(Default)]
-pub struct Storage {
+pub(crate) struct Storage {
     /// The top comes first.
     pub files: Vec<Vec<u8>>,
     durable: Vec<u8>,
@@ -74,7 +74,7 @@ fn apply(file: &mut Vec<u8>, offset: usize, bytes: &[u8], min_file_len: usize) {
 
 impl Storage {
     /// Completes the operation at this position of `in_flight`, with at most `limit` bytes. With `errno` it then fails.
-    pub fn complete(&mut self, position: usize, limit: usize, errno: Option<i32>) {
+    pub(crate) fn complete(&mut self, position: usize, limit: usize, errno: Option<i32>) {
         let operation = self.in_flight.remove(position);
         let result = self.execute(&operation, operation.len.min(limit), errno.is_some());
         let result = errno.map_or(result, Err).map_or_else(|errno| -i64::from(errno), |len| len as i64);
@@ -132,12 +132,12 @@ impl Storage {
         self.unsynced.push(change);
     }
 
-    pub fn is_synced(&self) -> bool {
+    pub(crate) fn is_synced(&self) -> bool {
         self.unsynced.is_empty()
     }
 
     /// The top after a power loss: each change that is not durable has persisted completely, in part, or not at all.
-    pub fn after_power_loss(&self, rng: &mut StdRng) -> Vec<u8> {
+    pub(crate) fn after_power_loss(&self, rng: &mut StdRng) -> Vec<u8> {
         let mut file = self.durable.clone();
         for change in &self.unsynced {
             let percent = [0, 50, 100][rng.random_range(0..3)];
@@ -155,15 +155,15 @@ impl Storage {
 }
 
 #[derive(Clone)]
-pub struct SimulatedDisk(Arc<(Mutex<Storage>, EventFd)>);
+pub(crate) struct SimulatedDisk(Arc<(Mutex<Storage>, EventFd)>);
 
 impl SimulatedDisk {
-    pub fn new(files: Vec<Vec<u8>>) -> Self {
+    pub(crate) fn new(files: Vec<Vec<u8>>) -> Self {
         let storage = Storage { durable: files[0].clone(), files, alignment: 1, ..Storage::default() };
         Self(Arc::new((Mutex::new(storage), EventFd::new(EFD_NONBLOCK).unwrap())))
     }
 
-    pub fn storage(&self) -> MutexGuard<'_, Storage> {
+    pub(crate) fn storage(&self) -> MutexGuard<'_, Storage> {
         self.0.0.lock().unwrap()
     }
 }
