@@ -52,6 +52,7 @@ pub async fn show() -> Json<&'static Value> {
 pub fn document() -> Value {
     let mut document = serde_json::to_value(Description::openapi()).expect("a description is JSON");
     document["paths"] = route_docs::paths(all_routes(), &mut document["components"]["schemas"]);
+    lift_annotations(&mut document);
     let paths = document["paths"].as_object().into_iter().flat_map(|paths| paths.values());
     // An import preview contains a request, whose schemas stay closed. Listing it as known ends the search there.
     let (mut in_responses, mut written) = (BTreeSet::from(["VmCreate".to_owned()]), BTreeSet::new());
@@ -84,6 +85,26 @@ pub fn document() -> Value {
     schemas["EventView"]["properties"]["description"] = json!({"$ref": "#/components/schemas/EventDescription"});
     describe_headers(&mut document);
     document
+}
+
+/// utoipa annotates an inline schema with `allOf` and a second schema of type `object`, which no string can satisfy.
+fn lift_annotations(part: &mut Value) {
+    const KEYS: [&str; 4] = ["type", "description", "default", "title"];
+    if let Some([schema, Value::Object(annotations)]) = part.get("allOf").and_then(Value::as_array).map(Vec::as_slice)
+        && annotations.keys().all(|key| KEYS.contains(&key.as_str()))
+    {
+        let mut lifted = annotations.clone();
+        lifted.remove("type");
+        lifted.insert("oneOf".to_owned(), json!([schema]));
+        let fields = part.as_object_mut().expect("it has a key");
+        fields.remove("allOf");
+        fields.extend(lifted);
+    }
+    match part {
+        Value::Object(fields) => fields.values_mut().for_each(lift_annotations),
+        Value::Array(items) => items.iter_mut().for_each(lift_annotations),
+        _ => {}
+    }
 }
 
 fn is_write(operation: &Value) -> bool {
@@ -234,6 +255,13 @@ mod tests {
         let (_, token) = events.iter().find(|(kind, _)| kind == "TokenCreated").unwrap();
         assert!(token.get("note").is_some() && token.get("secret_hash").is_none(), "{token}");
         assert_eq!(alternatives("/StateItem/properties/data/oneOf/0/anyOf").len(), 3);
+    }
+
+    #[test]
+    fn a_described_inline_enum_stays_a_string() {
+        let status = &document()["components"]["schemas"]["VmView"]["properties"]["status"];
+        assert!(status.get("allOf").is_none() && status["description"].is_string(), "{status}");
+        assert_eq!(status["oneOf"][0]["type"], "string");
     }
 
     #[test]
