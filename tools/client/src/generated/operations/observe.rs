@@ -12,14 +12,14 @@ operation! {
     /// This host's metrics, in the Prometheus text format.
     MetricsOperation: GET "/metrics";
     metrics() -> Download;
-    /// `false` omits the series that are kept under their old names, which fail `promtool check metrics`.
+    /// Has no effect. Scrape configurations for release 0.4 send it.
     old_names: bool,
 }
 operation! {
     /// The metrics of the guests that this host has permits for.
     MetricsVmsOperation: GET "/metrics/vms";
     metrics_vms() -> Download;
-    /// `false` omits the series that are kept under their old names, which fail `promtool check metrics`.
+    /// Has no effect. Scrape configurations for release 0.4 send it.
     old_names: bool,
 }
 operation! {

@@ -270,11 +270,19 @@ enumeration! {
     BackupWork: External;
     Backup(BackupWorkBackup) = "backup",
     Maintain(RepositoryMaintenance) = "maintain",
+    /// The backup of a template or a disk.
+    ObjectBackup(BackupWorkObjectBackup) = "object_backup",
 }
 object! {
     BackupWorkBackup;
     vm: required VmId,
     vm_name: required String,
+    schedule: optional_nullable String,
+}
+object! {
+    /// The backup of a template or a disk.
+    BackupWorkObjectBackup;
+    name: required String,
     schedule: optional_nullable String,
 }
 enumeration! {

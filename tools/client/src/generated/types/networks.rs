@@ -264,6 +264,7 @@ enumeration! {
     NetworkKind: Internal;
     Overlay(OverlayView) = "overlay",
     Physical(PhysicalView) = "physical",
+    Layer2(PhysicalView) = "layer2",
 }
 object! {
     /// `PATCH /v1/networks/{network}`. Omitted fields are unchanged.
@@ -341,7 +342,7 @@ object! {
     name: required String,
     mtu: required u32,
     problems: required Vec<NetworkProblem>,
-    /// Only for a layer 2 overlay. Its `kind` is `physical`, and its `uplink` names a tunnel instead of an interface.
+    /// Only for the kind `layer2`, whose `uplink` names a tunnel instead of an interface.
     layer2: optional Layer2View,
     /// Only for the kind `overlay`.
     options: optional OverlayOptions,

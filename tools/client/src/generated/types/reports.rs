@@ -27,6 +27,15 @@ object! {
     points: required Vec<ReportPoint>,
 }
 object! {
+    ReportSparklines;
+    /// `timeline` or `bars`.
+    column: required String,
+    /// The number of columns before it.
+    position: required u32,
+    /// Unicode block characters, one text for each row.
+    cells: required Vec<String>,
+}
+object! {
     ReportView;
     from: required String,
     to: required String,
@@ -37,6 +46,8 @@ object! {
     series: required Vec<ReportSeries>,
     /// Null if the data warehouse is up to date.
     lag: nullable ReportLag,
+    /// An extra column for a table in a terminal. Absent if the report has none.
+    sparklines: optional_nullable ReportSparklines,
 }
 object! {
     /// Whether a `dwhd` with default settings records on the host that responds.

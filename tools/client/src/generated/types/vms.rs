@@ -560,6 +560,8 @@ object! {
     configuration: optional_nullable String,
     /// The bytes of the file, at most 4 MiB. Of an OVA, send its .ovf.
     content_base64: optional String,
+    /// Maps the IDs of host devices to device mappings.
+    devices: optional BTreeMap<String, String>,
     /// Names a VM whose definition has no name.
     file_name: optional String,
     /// The settings that reach beyond the VM and are kept: `links`, `nic-settings`, `probes`, `resources` or `all`. The
@@ -1347,8 +1349,8 @@ object! {
     kernel: optional_nullable String,
     /// `q-uefi-1` to `q-uefi-3`: UEFI boot with OVMF. `q-bios-1` to `q-bios-3`: legacy boot with SeaBIOS. `q-direct-1`:
     /// direct boot of a kernel on the hosts. Version 2 has higher limits and needs feature level 12. Version 3 adds
-    /// vCPU and memory hot plug, host devices and the clipboard, and needs feature level 13. Default: `q-uefi-1`, or
-    /// `q-direct-1` if `kernel` is set.
+    /// vCPU and memory hot plug, host devices and the clipboard, and needs feature level 13. Default: the newest UEFI
+    /// type that the site supports, or `q-direct-1` if `kernel` is set.
     machine: optional_nullable String,
     /// The memory size to which the running guest can grow. 0 (default): 4 times `memory_mib` up to 384 GiB, and no
     /// growth below 512 MiB.
