@@ -37,7 +37,12 @@ pub(crate) async fn create(
     let OriginArgs { image, format, checksum, size, bus, driver_iso, template, full, keep_tpm, storage, encrypted } =
         origin;
     if let Some(template) = template {
-        let cluster = body.cluster.map(|id| id.to_string());
+        // Choosing a cluster needs the role admin on it, but naming the only one is no choice. The cluster list is
+        // complete only with a role on the site, which reading the status also needs.
+        let sees_all = body.cluster.is_some() && context.client.status().await.is_ok();
+        let clusters = if sees_all { context.client.clusters().await?.items } else { Vec::new() };
+        let cluster = body.cluster.filter(|id| !matches!(&clusters[..], [only] if only.id == *id));
+        let cluster = cluster.map(|id| id.to_string());
         check_scheduling(context, &body).await?;
         let clone = VmClone {
             name: body.name,
