@@ -107,12 +107,13 @@ test("a host's network is changed in one trial and released, and network roles a
     },
   };
   const [path, empty] = ["/v1/hosts/1/network", { interfaces: {} }];
+  const options = { options: empty, expected_options: empty };
   assert.deepEqual(writes.splice(0), [
-    ["PUT", path, { config, expected: empty, timeout_s: 30, discard: false, skip_checks: true }],
+    ["PUT", path, { config, expected: empty, ...options, timeout_s: 30, discard: false, skip_checks: true }],
     ["POST", `${path}/cancel`, {}],
-    ["PUT", path, { config, expected: empty, timeout_s: 90, discard: true, skip_checks: false }],
+    ["PUT", path, { config, expected: empty, ...options, timeout_s: 90, discard: true, skip_checks: false }],
     ["POST", `${path}/confirm`, {}],
-    ["PUT", path, { config: empty, expected: config, timeout_s: 90, discard: false, skip_checks: false }],
+    ["PUT", path, { config: empty, expected: config, ...options, timeout_s: 90, discard: false, skip_checks: false }],
   ]);
 
   await link(page.getByRole("navigation"), "Networks").click();
