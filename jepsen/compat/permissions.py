@@ -66,7 +66,7 @@ BODIES: dict[str, list[dict[str, Any]]] = {
 LISTS = ["vms", "disks", "templates", "pools", "storage", "clusters", "data-centers", "networks", "security-groups"]
 LISTS += ["projects", "address-sets", "device-mappings", "luns", "image-sources"]
 
-# Wrong results of release 0.3 that were corrected: the user and request, the former outcome, and the present one.
+# Wrong results of earlier releases that were corrected: the user and request, the former outcome, and the present one.
 CORRECTIONS = [
     # A tenant could not show a network that it could list.
     (r"\w+-4@local: GET /v1/networks/front ", "denied", "permitted"),
@@ -74,6 +74,8 @@ CORRECTIONS = [
     (r"admin-4@local: GET /v1/security-groups ", "db web", ""),
     # This backup does not exist, which had another status than 404.
     (r".* /v1/repositories/vault/backups/1(/restore)? .*", "permitted", "hidden"),
+    # Neither do this NIC and this webhook.
+    (r".* (PATCH /v1/vms/[\w-]+/nics/1|DELETE /v1/webhooks/1) .*", "permitted", "hidden"),
 ]
 
 
