@@ -102,14 +102,20 @@ fn with_kvm_with_fuse_a_live_restore_loses_no_write_when_repository_worker_and_h
     let mounts = Mounts(&dir);
     let (mut host, job, pack) = stalled_restore(&dir);
     write(&dir, &host, 1, || {});
-    let reconnect = || {
-        until("the guest is paused", || host.json("vm show live")["item"]["status"] == "Paused");
-        dir.sh("mv away vault");
-    };
+    let is_paused = || host.json("vm show live")["item"]["status"] == "Paused";
+    let failed_reopens = || fs::read_to_string(dir.path("n1/log")).unwrap().matches("cannot reopen the guest").count();
     dir.sh("mv vault away");
-    write(&dir, &host, 2, reconnect);
+    write(&dir, &host, 2, || {
+        until("the guest is paused", is_paused);
+        dir.sh("mv away vault");
+    });
+    let reopens_before = failed_reopens();
     dir.sh(&format!("mv vault away; kill -KILL {}", mount_worker(&dir, &host)));
-    write(&dir, &host, 3, reconnect);
+    write(&dir, &host, 3, || {
+        // If hostd closes the disk before the write arrives, the write waits and causes no error.
+        until("the write is blocked", || is_paused() || failed_reopens() > reopens_before);
+        dir.sh("mv away vault");
+    });
     until("the guest has resumed", || host.json("vm show live")["item"]["status"] == "Up");
     until("the alarm is raised", || host.ok("status").contains("live restore is stalled (1: live-root)"));
 
