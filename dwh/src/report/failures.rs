@@ -1,5 +1,5 @@
 //! Finds the failures after which a VM was not restarted. The status history has them as `Down`, like a requested
-//! stop, so only the events tell the two apart.
+//! stop, so only the events distinguish them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
