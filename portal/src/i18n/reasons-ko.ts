@@ -660,6 +660,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "domain-exists": "이 사이트에 이미 있습니다; `quorate storage show {domain}`",
   "domain-full":
     "공간이 부족합니다({needed}). 디스크나 스냅샷을 삭제하거나 도메인을 확장하십시오; `quorate storage extend {domain} --lun DEVICE`",
+  "domain-has-protected-disks":
+    "삭제 방지가 설정된 디스크가 있습니다({disks}). 먼저 각 디스크에서 해제하십시오: `quorate disk set {disk} --delete-protection false`",
   "domain-has-split-disk":
     "이동이 끝나지 않아 {disk} 디스크의 레이어가 {domain}에도 있습니다. 두 도메인을 활성화하고 이동하십시오; `quorate disk move {disk} {domain}`",
   "domain-in-other-data-center": "{domain} 스토리지 도메인이 다른 데이터 센터에 있습니다",

@@ -59,6 +59,9 @@ reasons! {
     domain_full(needed: Text, domain: Word) =
         "it has no space for {needed}; delete disks or snapshots, or run `quorate storage extend {domain} --lun \
          DEVICE`";
+    domain_has_protected_disks(disks: Text, disk: Word) =
+        "it has disks with delete protection ({disks}); turn that off for each first: `quorate disk set {disk} \
+         --delete-protection false`";
     domain_has_split_disk(disk: Word, domain: Word) =
         "disk {disk} has layers on it and on {domain}, because a move did not finish; with both domains active, run \
          `quorate disk move {disk} {domain}`";

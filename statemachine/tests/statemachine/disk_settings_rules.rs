@@ -55,6 +55,7 @@ fn derived(settings: &[DiskSetting]) -> [DiskSettings; 6] {
     let moved = site.state().find_disk("moved").unwrap();
     site.set_up(set(moved, settings));
     let items = Description::of(&site.state(), SAN).unwrap().items;
+    site.set_up(set(moved, &[DiskSetting::DeleteProtected(false)]));
     site.set_up(StorageCommand::DomainRemove { domain: SAN, force: true }.into());
     assert!(site.state().settings_of_disk(moved).is_default());
     let (name, place) = ("san".to_owned(), DomainPlace::Shared { path: "/srv/san".to_owned() });
@@ -118,6 +119,22 @@ fn no_command_deletes_a_protected_disk() {
         site.set_up(delete);
         assert!(!site.state().disks.contains(&disk));
     }
+}
+
+#[test]
+fn a_domain_with_protected_disks_is_deleted_only_after_a_detach() {
+    let mut site = Site::with_storage();
+    for name in ["scratch", "ledger"] {
+        let disk = site.state().find_disk(name).unwrap();
+        site.set_up(set(disk, &[PROTECTED]));
+    }
+    let delete = Command::from(StorageCommand::DomainRemove { domain: SAN, force: true });
+    for next_phase in [DomainPhase::Maintenance, DomainPhase::Detaching] {
+        let rejection = site.cluster.root(delete.clone()).unwrap_err().to_string();
+        assert!(rejection.contains("delete protection (ledger, scratch)"), "{rejection}");
+        site.cluster.root(set_phase(SAN, next_phase)).unwrap();
+    }
+    site.cluster.root(delete).unwrap();
 }
 
 #[test]

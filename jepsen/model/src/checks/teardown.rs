@@ -47,6 +47,9 @@ fn repair_commands(state: &State) -> Commands {
         (domain, it) in domains if it.phase != DomainPhase::Active
             => "Storage.DomainChange" {"domain": domain, "change": {"phase": "active"}};
         // Its only host is gone.
+        (disk, it) in disks if state.settings_of_disk(*disk).delete_protected
+            && state.domains.get(&it.domain).is_some_and(|domain| !has_host(state, domain))
+            => "Storage.DiskSettingsChange" {"disk": disk, "settings": [{"delete_protected": false}]};
         (domain, it) in domains if !has_host(state, it) => "Storage.DomainRemove" {"domain": domain, "force": true};
         (job, it) in jobs if it.waits_for_client() => "Storage.DiskOverwriteCommit" {"job": job};
         // These wait for a timeout if their guest cannot start.

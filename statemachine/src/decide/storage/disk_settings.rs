@@ -3,12 +3,15 @@
 use super::RuleResult;
 use super::draft::{Draft, state_error};
 use crate::decide::Context;
-use crate::event::{DiskSettingsChanged, Event};
+use crate::event::{DiskSettingsChanged, DomainRemoved, Event};
 use crate::ids::DiskId;
 use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::settings::{ChangedBy, Derivation, DiskSetting, DiskSettings};
 use crate::state::State;
+use crate::storage::DomainPhase;
+
+const LISTED_DISKS_MAX: usize = 10;
 
 pub(super) fn change(draft: &mut Draft<'_>, disk: DiskId, settings: &[DiskSetting]) -> RuleResult {
     // The drill could not delete a protected disk.
@@ -60,6 +63,9 @@ fn emit_changes(draft: &mut Draft<'_>, disk: DiskId, after: &DiskSettings) {
 pub(in crate::decide) fn check_delete_protection(context: &Context<'_>, events: &[Event]) -> RuleResult {
     let state = context.state;
     for event in events {
+        if let Event::DomainRemoved(removed) = event {
+            check_domain_removal(state, removed, events)?;
+        }
         let Event::DiskRemoved(removed) = event else { continue };
         if !state.settings_of_disk(removed.disk).delete_protected {
             continue;
@@ -75,4 +81,28 @@ pub(in crate::decide) fn check_delete_protection(context: &Context<'_>, events: 
         }
     }
     Ok(())
+}
+
+/// A domain takes its disks out of the state without an event for each. One that is not in use, because it is detached
+/// or was never imported completely, has the protection in its metadata, and accepts no change of it.
+fn check_domain_removal(state: &State, removed: &DomainRemoved, events: &[Event]) -> RuleResult {
+    let phase = state.domains.get(&removed.domain).map(|domain| domain.phase);
+    if !matches!(phase, Some(DomainPhase::Active | DomainPhase::Maintenance)) {
+        return Ok(());
+    }
+    let has_own_event = |id: DiskId| events.iter().any(|event| matches!(event, Event::DiskRemoved(e) if e.disk == id));
+    let mut names = Vec::new();
+    for (id, disk) in state.disks.iter() {
+        if disk.domain == removed.domain && state.settings_of_disk(*id).delete_protected && !has_own_event(*id) {
+            names.push(disk.name.as_str());
+        }
+    }
+    names.sort_unstable();
+    let Some(&first) = names.first() else { return Ok(()) };
+    if names.len() > LISTED_DISKS_MAX {
+        names.truncate(LISTED_DISKS_MAX);
+        names.push("...");
+    }
+    let why = reasons::domain_has_protected_disks(&names.join(", "), &first);
+    Err(state_error(EntityKind::Domain, &removed.name, why))
 }
