@@ -349,7 +349,7 @@ impl Daemon {
             // Before any other task can write: an earlier batch would reuse the ids and cursors of a lost one.
             if let Some(recovery) = recovered {
                 let command = Command::SiteRecover { generation: recovery.generation, ca: recovery.ca };
-                propose_startup_step(&member, command).await?;
+                member.propose(Actor::Duty(member.own()), None, command).await?;
             }
             Ok::<_, BootstrapError>(Host::start(config, member.clone()).await?)
         };
@@ -406,7 +406,7 @@ impl Daemon {
         if is_new_site {
             // The first host issued its own certificate before there was a log to record it.
             let command = init::first_certificate(member.identity())?;
-            propose_startup_step(&member, command).await?;
+            member.propose(Actor::Duty(member.own()), None, command).await?;
             init::finish(&self.config)?;
         }
         if let Some(recovery) = recovered {
@@ -418,10 +418,10 @@ impl Daemon {
                 state.hosts.iter().any(|(id, _)| *id != member.own() && id.0 < recovered_at.0)
             };
             while has_old_hosts(&member) {
-                propose_startup_step(&member, command.clone()).await?;
+                member.propose(Actor::Duty(member.own()), None, command.clone()).await?;
             }
             let command = init::first_certificate(member.identity())?;
-            propose_startup_step(&member, command).await?;
+            member.propose(Actor::Duty(member.own()), None, command).await?;
             recover::finished(&self.config.identity_dir())?;
             tracing::info!(generation = recovery.generation, "the site is recovered; join other hosts with new tokens");
         }
@@ -495,17 +495,4 @@ fn lock(data_dir: &Path) -> anyhow::Result<File> {
         format!("{} is locked: another hostd runs on this data directory; stop it first", path.display())
     })?;
     Ok(file)
-}
-
-/// A step of `init` or of a recovery. Each is safe to repeat, because a restart repeats it too, and a leader that has just
-/// started can lose its first term.
-async fn propose_startup_step(member: &Member, command: Command) -> Result<(), Problem> {
-    let propose = || member.propose(Actor::Duty(member.own()), None, command.clone());
-    for _ in 0..3 {
-        match propose().await {
-            Ok(_) => return Ok(()),
-            Err(problem) => tracing::warn!(?problem, "retrying a step of the startup"),
-        }
-    }
-    propose().await.map(drop)
 }

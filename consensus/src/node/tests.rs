@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::impls::ProgressResponder;
+use openraft::storage::RaftLogStorage;
 use statemachine::batch::SealedBatch;
 use statemachine::codec::{self, RecordKind};
 use statemachine::command::{Actor, Command, Request};
@@ -17,7 +18,7 @@ use super::*;
 use crate::platform::Clock;
 use crate::store::memory_disk::MemoryDisk;
 use crate::transport::memory::MemoryNetwork;
-use crate::types::{Proposal, ProposalResult};
+use crate::types::{Proposal, ProposalResult, Vote};
 
 fn root(command: Command) -> Request {
     Request { actor: Actor::Root(HostId(1)), origin: HostId(1), idempotency: None, command }
@@ -105,6 +106,22 @@ async fn a_decider_whose_batch_is_superseded_begins_a_new_session_and_repeats_no
     let next = leadership.wait_for(|leadership| leadership.ready_session().is_some_and(|next| next > session));
     tokio::time::timeout(Duration::from_secs(30), next).await.unwrap().unwrap();
     assert_eq!(node.propose(token(3)).await.unwrap().seq, Seq(3));
+    node.close().await;
+}
+
+#[tokio::test]
+async fn a_recovered_follower_leads_without_waiting_for_the_lease_of_its_former_leader() {
+    let node = alone().await;
+    let (platform, mut config) = (node.inner.platform.clone(), node.inner.config.clone());
+    node.close().await;
+    let mut store = Store::open_with(platform.clone(), &config.data_dir, config.store.clone()).await.unwrap();
+    let vote_for_former_leader = Vote::new_committed(9, 2);
+    RaftLogStorage::<TypeConfig>::save_vote(&mut store.log, &vote_for_former_leader).await.unwrap();
+    store.force_single_member(HostId(1), config.address.clone()).await.unwrap();
+
+    (config.timers.election_min_ms, config.timers.election_max_ms) = (300_000, 600_000);
+    let node = Node::start_on(config, platform, MemoryNetwork::new().transport(HostId(1))).await.unwrap();
+    node.wait_to_lead(Duration::from_secs(30)).await.unwrap();
     node.close().await;
 }
 

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::storage::RaftLogStorage;
-use openraft::vote::RaftLeaderId;
 use serde::Serialize;
 use statemachine::fold::Applied;
 use statemachine::{Fold, HostId};
@@ -111,10 +110,11 @@ impl Store {
         let membership = membership.map_err(|error| StoreError::CannotRebuild { why: error.to_string() })?;
         self.state_machine.applied.last_applied = Some(last);
         self.state_machine.applied.membership = StoredMembership::new(Some(last), membership);
-        if self.log.reader().vote().is_none_or(|vote| vote.leader_id.to_committed() < last.leader_id) {
-            let vote = Vote::new(last.leader_id.term, host.0);
-            RaftLogStorage::<TypeConfig>::save_vote(&mut self.log, &vote).await.map_err(StoreError::Log)?;
-        }
+        // openraft elects a sole voter at once only if it holds its own vote. With a vote for the former leader, the host
+        // would follow that leader, and forward commands to it, for a lease and an election timeout.
+        let voted_term = self.log.reader().vote().map_or(0, |vote| vote.leader_id.term);
+        let vote = Vote::new(voted_term.max(last.leader_id.term) + 1, host.0);
+        RaftLogStorage::<TypeConfig>::save_vote(&mut self.log, &vote).await.map_err(StoreError::Log)?;
         self.state_machine.build().await?;
         // The snapshot is now current, and covers the whole log.
         RaftLogStorage::<TypeConfig>::purge(&mut self.log, last).await.map_err(StoreError::Log)?;
