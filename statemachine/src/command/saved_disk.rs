@@ -22,6 +22,16 @@ impl SavedDisk {
     pub(crate) fn feature_level(&self) -> u32 {
         DiskSetting::feature_level(&self.settings.to_stored())
     }
+
+    /// Resets the settings if a site at feature level `level` cannot store them, so that the data can be restored during
+    /// an upgrade. Returns whether it did.
+    pub fn reset_settings_above(&mut self, level: u32) -> bool {
+        let is_above = self.feature_level() > level;
+        if is_above {
+            self.settings = DiskSettings::default();
+        }
+        is_above
+    }
 }
 
 /// The binary form. It is positional, so the settings are in a further variant of the last field (ADR 31).

@@ -78,6 +78,16 @@ fn only_a_disk_that_replaces_its_original_keeps_delete_protection() {
 }
 
 #[test]
+fn a_saved_disk_loses_its_settings_only_for_a_site_that_cannot_store_them() {
+    let mut saved = restore_rules::saved(spec(&backup_rules::site(), "web"));
+    let disk = saved.disks.values_mut().next().unwrap();
+    assert!(!disk.reset_settings_above(13));
+    disk.settings = DiskSettings::default().with(&[PROTECTED]);
+    assert!(!disk.reset_settings_above(14) && disk.settings.delete_protected);
+    assert!(disk.reset_settings_above(13) && disk.settings.is_default());
+}
+
+#[test]
 fn every_copy_keeps_the_comment() {
     assert_eq!(derived(&[DiskSetting::Comment("ticket 17".to_owned())]).map(|it| it.comment), ["ticket 17"; 6]);
 }

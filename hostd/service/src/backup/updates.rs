@@ -130,6 +130,11 @@ async fn update(
             "cannot read the VM definition of backup {backup}: {error}; if a newer release made it, upgrade this site"
         )
     })?;
+    for disk in saved.disks.values_mut() {
+        if disk.reset_settings_above(fold.state.feature_level()) {
+            tracing::warn!(%vm, disk = ?disk.name, "the standby gets no disk settings until all hosts are upgraded");
+        }
+    }
     let current_spec = fold.state.vms.get(&vm).map(|it| &*it.spec);
     let sealed = hostd_node::guest_documents::seal_saved(&link.member, &mut saved.spec, current_spec).await;
     sealed.map_err(|problem| problem.sentence())?;

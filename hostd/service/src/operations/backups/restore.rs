@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use statemachine::backup::BackupSchedule;
 use statemachine::command::{
-    BackupCommand, ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedObject, SavedVm, VmCopy,
+    BackupCommand, ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedDisk, SavedObject, SavedVm, VmCopy,
 };
 use statemachine::project::OwnedObject;
 use statemachine::reasons;
@@ -129,7 +129,12 @@ pub async fn restore(
     let is_foreign = info.label.site != writer.host.member.site().to_string();
     let mut backup_warnings = gap_warnings(&info.id, &definition);
     backup_warnings.extend(is_foreign.then(|| reasons::backup_from_other_site(&info.label.site)));
-    if let Some(saved) = objects::saved_in(&info, &definition)? {
+    let level = writer.host.member.fold().state.feature_level();
+    if let Some(mut saved) = objects::saved_in(&info, &definition)? {
+        backup_warnings.extend(match &mut saved {
+            SavedObject::Disk { disk, .. } => reset_unsupported_settings([disk], level),
+            SavedObject::Template { disks, .. } => reset_unsupported_settings(disks.values_mut(), level),
+        });
         if keep_tpm {
             let why = format!("backup {:.8} is of a template or a disk, whose copy cannot keep TPM keys", info.id);
             return Err(Problem::new(Code::BadRequest, why).action("restore it without --keep-tpm"));
@@ -138,6 +143,11 @@ pub async fn restore(
         return objects::restore(writer, order, (&info, &definition), body, backup_warnings).await;
     }
     let mut vm: SavedVm = parse_definition(&info, &definition)?;
+    let settings_warnings = reset_unsupported_settings(vm.disks.values_mut(), level);
+    // An overwritten disk keeps its own settings.
+    if body.mode != RestoreMode::Overwrite {
+        backup_warnings.extend(settings_warnings);
+    }
     let lost_documents =
         Box::pin(hostd_node::guest_documents::seal_saved(&writer.host.member, &mut vm.spec, None)).await?;
     let (name, fold) = (body.name.unwrap_or_else(|| info.label.vm_name.clone()), writer.host.member.fold());
@@ -245,6 +255,21 @@ pub async fn restore(
     let write =
         writer.write_on_domain(body.storage.as_deref(), command_for_domain).await.map_err(with_restore_advice)?;
     Ok(RestoreResponse { write, warnings })
+}
+
+/// Returns a warning for each disk that loses its settings.
+fn reset_unsupported_settings<'a>(disks: impl IntoIterator<Item = &'a mut SavedDisk>, level: u32) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for disk in disks {
+        if disk.reset_settings_above(level) {
+            warnings.push(format!(
+                "disk {} is restored without its delete protection and comment, because the site is at feature level \
+                 {level}; upgrade all hosts, then set them with `quorate disk set`",
+                disk.name.as_deref().unwrap_or("-")
+            ));
+        }
+    }
+    warnings
 }
 
 /// The restored VM gets another ID, for which cloud-init would replace the SSH host keys and run the first-boot scripts
