@@ -17,6 +17,8 @@ use crate::{Fault, Result};
 
 /// Of the keys in a VM or disk.
 pub(crate) const OWN_PREFIX: &str = "ovirt/";
+/// A disk's comment is one of its settings. It is an annotation only if it was written below feature level 14.
+const DISK_COMMENT_KEY: &str = "ovirt/comment";
 /// Three quarters of what a VM or disk may have. It bounds a new one, for which no dry run is possible.
 const REQUEST_BYTES_MAX: usize = 12 << 10;
 const NOTE_ELEMENTS: [&str; 2] = ["description", "comment"];
@@ -96,7 +98,18 @@ impl Location {
     }
 
     /// The caller has checked the input.
-    async fn write(&self, call: &Call, values: Annotations, dry_run: bool) -> Result {
+    async fn write(&self, call: &Call, mut values: Annotations, dry_run: bool) -> Result {
+        if let Holder::Disk(id) = &self.holder
+            && let Some(comment) = values.get_mut(DISK_COMMENT_KEY)
+        {
+            let body = json!({"settings": {"comment": comment.as_str()}, "dry_run": dry_run});
+            match call.send("PATCH", &format!("disks/{id}"), Some(body)).await {
+                Ok(_) => comment.clear(),
+                // The site cannot store settings yet, or the disk is still to be created.
+                Err(Fault { status: 404 | 409, .. }) => {}
+                Err(fault) => return Err(fault),
+            }
+        }
         match values.is_empty() {
             true => Ok(()),
             false => {
@@ -160,6 +173,9 @@ pub(crate) async fn show(call: &Call, items: &mut [Value]) -> Result {
         {
             item_values.retain(|path, _| !NOTE_ELEMENTS.contains(path));
         }
+        if matches!(location.holder, Holder::Disk(_)) && item["comment"].is_string() {
+            item_values.remove("comment");
+        }
         set_stored(object_type, item, |path| item_values.get(path).copied());
         if object_type.name == "cluster" {
             crate::resources::power_saving::show(item);
@@ -220,7 +236,9 @@ impl Requested {
         let changes = self.values.iter().filter_map(|(path, value_type, text)| {
             let key = format!("{prefix}{path}");
             let differs = match text.is_empty() {
-                true => current_annotations.contains_key(&key),
+                true => {
+                    current_annotations.contains_key(&key) || key == DISK_COMMENT_KEY && item["comment"].is_string()
+                }
                 false => value_type.encode(item.at(path)).as_ref() != Ok(text),
             };
             differs.then(|| (key, text.clone()))

@@ -62,6 +62,20 @@ class Disks(StorageCase):
         self.assertIn((medium.id, "setup.iso"), [(it.id, it.name) for it in files])
         self.assertNotIn("reserved", names(files))
 
+    def test_the_comment_and_the_delete_protection_of_a_disk_are_those_of_the_cli(self):
+        vm = self.blank("noted")
+        disk = self.attach(vm, new_disk("ledger", "two", comment="first"))
+        service = self.disks.disk_service(disk)
+        self.reach(service, "ok")
+        self.assertIn("first", self.site.cli("disk show ledger"))
+        self.site.cli("disk set ledger --comment second --delete-protection true")
+        self.assertEqual(service.get().comment, "second")
+        self.assertFalse(service.update(t.Disk(comment="")).comment)
+        self.fails(409, "disk set ledger --delete-protection false", service.remove)
+        self.assertIn(disk, self.attachments(vm))
+        self.site.cli("disk set ledger --delete-protection false")
+        service.remove()
+
     def test_a_direct_lun_is_attached_deactivated_and_deleted(self):
         wwid, vm, other = "36001405d6c6cbba", self.blank("direct"), self.blank("second-writer")
         storage = t.HostStorage(type=t.StorageType.FCP, logical_units=[t.LogicalUnit(id=wwid, port=3260)])

@@ -107,6 +107,8 @@ async fn render(call: &Call, disk: &DiskView, annotations: &Annotations) -> Resu
     Ok(format.merged(json!({
         "id": disk.id, "name": name, "alias": name, "_name": disk.name, "status": status, "content_type": disk.content,
         "description": annotations.get(DESCRIPTION).map_or("", String::as_str),
+        "comment": Some(&disk.settings.comment).filter(|comment| !comment.is_empty()),
+        "_delete_protected": disk.settings.delete_protected,
         "provisioned_size": size.unwrap_or(disk.bytes), "actual_size": allocated, "total_size": allocated,
         "backup": if disk.shareable || disk.content != DiskContent::Data { "none" } else { "incremental" },
         "shareable": disk.shareable, "wipe_after_delete": disk.wipe, "image_id": disk.layers.first().map(|top| top.id),
@@ -252,8 +254,17 @@ pub(super) async fn update(call: Call) -> Result {
     annotate(&call, call.item.id(), annotations).await
 }
 
+/// A removal takes several requests, of which only the last would be rejected. oVirt's disks have no such element.
+pub(super) fn require_unprotected(disk: &Value) -> Result {
+    match disk["_delete_protected"] == true {
+        true => Err(Fault::conflict(statemachine::reasons::disk_delete_protected(&disk.text("_name")))),
+        false => Ok(()),
+    }
+}
+
 /// As in oVirt, a disk can be removed while it is attached to a stopped VM.
 async fn remove(call: Call) -> Result {
+    require_unprotected(&call.item)?;
     let id = call.item.id();
     if let [Value::String(name)] = call.item["_vms"].elements() {
         let vm = Vm::load(&call, name).await?;

@@ -278,6 +278,7 @@ pub(in crate::resources) async fn delete_disk(call: &Call, vm: &Vm, id: &str) ->
     if disk["_vms"].elements().iter().any(|name| *name != vm.name) {
         return Err(Fault::conflict("another VM has the disk too; detach it there first"));
     }
+    disks::require_unprotected(&disk)?;
     let is_lun = luns::is_lun(&disk);
     let path = format!("{}/{id}", if is_lun { "luns" } else { "disks" });
     backups::require_finalized(call, &vm.id.to_string()).await?;
