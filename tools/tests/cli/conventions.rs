@@ -45,6 +45,10 @@ fn objects_are_created_once_and_shown_and_a_missing_one_exits_with_3() {
         assert!(fields.replace(' ', "").starts_with("name:first"), "{fields}");
     }
     assert_eq!(host.json("user show first")["item"]["disabled"], true);
+    for object in ["disk set web-root", "storage set local-n1", "pool set first"] {
+        host.rejects(object, "no change specified");
+    }
+    assert!(host.ok("user set first").contains("is unchanged"));
 
     let nouns = "affinity,backup repository,backup schedule,cluster,data-center,directory,disk,host,instance-type,\
         network,pool,project,quota,role custom,security-group,storage,template,user,vm,webhook";

@@ -114,6 +114,14 @@ pub(crate) async fn run(context: &Context, command: PoolCommand) -> Result<(), F
     match command {
         PoolCommand::Show { name } => listed::show::<PoolView>(context, &name).await,
         PoolCommand::List => owners::list(context, &client.call(routes::pools()).await?).await,
+        PoolCommand::Set(PoolArgs {
+            template: None,
+            size: None,
+            prestarted: None,
+            stateless: None,
+            keep_tpm: None,
+            ..
+        }) => Err(Failure::Usage("no change specified; see `quorate pool set --help`".to_owned())),
         PoolCommand::Create(args) | PoolCommand::Set(args) => {
             let PoolArgs { pool, template, size, prestarted, stateless, keep_tpm } = args;
             let body = PoolBody { template, size, prestarted, stateless, keep_tpm };

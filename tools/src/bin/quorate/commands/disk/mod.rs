@@ -99,6 +99,9 @@ pub(crate) async fn run(context: &Context, command: DiskCommand) -> Result<(), F
         DiskCommand::Set { disk, backup: Some(is_included), .. } => {
             set_backup(context, show(context, &disk).await?.item, is_included).await
         }
+        DiskCommand::Set { rename: None, wipe: None, ref settings, backup: None, .. } if settings.0.is_empty() => {
+            Err(Failure::Usage("no change specified; see `quorate disk set --help`".to_owned()))
+        }
         DiskCommand::Set { disk, rename, wipe, settings, backup: None } => confirm(
             context,
             &client.call(routes::disks_change(&disk, &DiskPatch { name: rename, wipe, settings: settings.0 })).await?,

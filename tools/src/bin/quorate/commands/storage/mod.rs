@@ -97,6 +97,9 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
                 password,
             };
             let response = match reservations {
+                None if patch == DomainPatch::default() => {
+                    return Err(Failure::Usage("no change specified; see `quorate storage set --help`".to_owned()));
+                }
                 Some(enabled) => set_reservations(context, &domain, enabled).await?,
                 None => client.call(routes::storage_change(&domain, &patch)).await?,
             };

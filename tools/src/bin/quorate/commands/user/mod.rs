@@ -102,7 +102,9 @@ pub(crate) async fn run(context: &Context, command: UserCommand) -> Result<(), F
             let result = client.call(routes::users_set(&user, &patch)).await?;
             let existing_accounts: Vec<Account> = users.items.into_iter().map(|details| details.user.name).collect();
             let Some(created) = Account::user(&user).ok().filter(|name| !existing_accounts.contains(name)) else {
-                return output::done(*format, &result, &format!("user {user} updated (seq {})", result.seq));
+                // Without options this is no error, because scripts use it to create a missing user.
+                let outcome = if patch == UserPatch::default() { "exists, and is unchanged" } else { "updated" };
+                return output::done(*format, &result, &format!("user {user} {outcome} (seq {})", result.seq));
             };
             if let Some(similar) = most_similar(&created, &existing_accounts) {
                 output::warn(&format!(
