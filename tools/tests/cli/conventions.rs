@@ -26,6 +26,12 @@ fn objects_are_created_once_and_shown_and_a_missing_one_exits_with_3() {
     host.ok("template create web base");
     assert_eq!(host.json("template show base")["item"]["version"], 2);
     assert_eq!(host.json("template show base@1")["item"]["version"], 1);
+    host.ok("template create web base");
+    host.when_idle("template delete base@3");
+    for template in ["base@1", "base@3"] {
+        let event = host.json(&format!("events --kind TemplateDefined --entity template/{template}"));
+        assert_eq!(format!("base@{}", event["data"]["definition"]["version"]), template);
+    }
     let webhook = format!("http://{}/ --kind HostFenced", receiver.local_addr().unwrap());
     for (noun, options) in [
         ("affinity", "--vms apart"),

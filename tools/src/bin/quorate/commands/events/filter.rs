@@ -67,19 +67,30 @@ async fn find(client: &Client, entity: &str) -> Option<Vec<String>> {
     if is_id {
         return None;
     }
+    let (name, version) = match name.split_once('@').map(|(name, version)| (name, version.parse::<u64>())) {
+        Some((name, Ok(version))) if noun == "template" => (name, Some(version)),
+        _ => (name, None),
+    };
     let name = names::normal(name);
     if let Some(collection) = collection
-        && let Some(items) = list_by_name(client, collection, &name).await.filter(|items| !items.is_empty())
+        && let Some(mut items) = list_by_name(client, collection, &name).await
     {
-        return Some(items.iter().map(|item| format!("{noun}/{}", hostd_api::report::text(&item["id"]))).collect());
+        items.retain(|item| has_version(item, version));
+        if !items.is_empty() {
+            return Some(items.iter().map(|item| format!("{noun}/{}", hostd_api::report::text(&item["id"]))).collect());
+        }
     }
-    let why = match find_by_former_name(client, noun, &name, kinds).await {
+    let why = match find_by_former_name(client, noun, &name, version, kinds).await {
         Ok(entities) if !entities.is_empty() => return Some(entities),
         Ok(_) => "no object that you can see has this name, or had it in the retained events".to_owned(),
         Err(error) => error.to_string(),
     };
     output::warn(&format!("warning: cannot find {entity}: {why}"));
     None
+}
+
+fn has_version(template: &Value, version: Option<u64>) -> bool {
+    version.is_none_or(|version| template["version"] == version)
 }
 
 /// `None` if the caller cannot read the list.
@@ -89,12 +100,21 @@ async fn list_by_name(client: &Client, collection: Collection, name: &str) -> Op
 }
 
 /// Oldest first.
-async fn find_by_former_name(client: &Client, noun: &str, name: &str, kinds: &str) -> Result<Vec<String>, ClientError> {
+async fn find_by_former_name(
+    client: &Client,
+    noun: &str,
+    name: &str,
+    version: Option<u64>,
+    kinds: &str,
+) -> Result<Vec<String>, ClientError> {
     let (from, kind) = (Some(StartFrom::Oldest), Some(kinds.to_owned()));
     let mut stream = client.events(EventsQuery { from, kind, follow: Some(false), ..EventsQuery::default() }).await?;
     let (mut entities, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some(item) = stream.next().await? {
         let StreamItem::Event(event) = item else { continue };
+        if !has_version(&event.data["definition"], version) {
+            continue;
+        }
         let mut history = NameHistory::default();
         history.record(&event);
         for entity in event.entities.iter().filter(|entity| entity.starts_with(noun)) {
