@@ -20,7 +20,6 @@ use crate::wait::{PollResult, format_duration};
 
 /// The command outlasts the timeout of the shutdown by this, so that it sees the result.
 const REPORT_MARGIN: Duration = Duration::from_secs(10);
-const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) async fn stop(context: &Context, vm: &str, power_off: bool, options: ShutdownArgs) -> Result<(), Failure> {
     let (mode, query) = match power_off {
@@ -77,7 +76,7 @@ fn shutdown_query(options: ShutdownArgs) -> ShutdownQuery {
 }
 
 fn wait_timeout(options: ShutdownArgs, margin: Duration) -> Option<Duration> {
-    Some(options.timeout.map_or(DEFAULT_WAIT_TIMEOUT, |timeout| timeout.saturating_add(margin)))
+    options.timeout.map(|timeout| timeout.saturating_add(margin))
 }
 
 /// Explains why the shutdown outlasts the timeout of this command.
@@ -157,5 +156,20 @@ fn poll_rebooted(vm: &VmView, since: Seq) -> PollResult<()> {
     match vm.status == VmStatus::Up && vm.epoch.is_some_and(|epoch| Seq::from(epoch) > since) {
         true => PollResult::Done(()),
         false => pending(vm),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn timeout(seconds: u64) -> ShutdownArgs {
+        ShutdownArgs { timeout: Some(Duration::from_secs(seconds)) }
+    }
+
+    #[test]
+    fn only_the_timeout_option_limits_the_wait() {
+        assert_eq!(wait_timeout(ShutdownArgs { timeout: None }, REPORT_MARGIN), None);
+        assert_eq!(wait_timeout(timeout(600), REPORT_MARGIN), Some(Duration::from_secs(610)));
     }
 }

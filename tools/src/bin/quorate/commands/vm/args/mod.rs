@@ -458,7 +458,7 @@ impl VmFilters {
 pub(crate) struct ShutdownArgs {
     /// How long the guest gets to shut down before the operation fails, also with --no-wait
     ///
-    /// By default, the guest gets `shutdown_ms` of its host, and the command waits for at most 2 minutes. The exit code
+    /// By default, the guest gets `shutdown_ms` of its host, and the command waits for the result. The exit code
     /// is 1 if the shutdown has failed, and 5 if it is still in progress.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub timeout: Option<std::time::Duration>,
