@@ -111,6 +111,22 @@ impl ClientError {
     }
 }
 
+/// This client sends only declared routes and fields, so the host's advice to read the API's description does not apply.
+pub(super) fn with_upgrade_advice(problem: Problem) -> Problem {
+    let is_unknown_input = ["unknown field `", "unknown variant `"].iter().any(|text| problem.detail.contains(text));
+    let is_unsupported = problem.status == 405
+        || problem.is(Code::UnknownParameter)
+        || problem.is(Code::NotFound) && problem.detail == "the API has no such path"
+        || problem.is(Code::BadRequest) && problem.action.is_none() && is_unknown_input;
+    match is_unsupported {
+        true => problem.action(
+            "the host probably runs an older release than this program: upgrade it, or use an upgraded host \
+             (`quorate host list` shows versions)",
+        ),
+        false => problem,
+    }
+}
+
 fn root_cause(error: &reqwest::Error) -> String {
     let mut inner: &dyn Error = error;
     while let Some(source) = inner.source() {
@@ -128,4 +144,23 @@ fn io_kind(error: &reqwest::Error) -> Option<io::ErrorKind> {
         current = error.source();
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_route_or_field_that_the_host_lacks_needs_an_upgrade() {
+        for (code, detail, needs_upgrade) in [
+            (Code::NotFound, "the API has no such path", true),
+            (Code::BadRequest, "invalid request body: unknown field `settings`, expected `name` or `wipe`", true),
+            (Code::UnknownParameter, "unknown field `follow`", true),
+            (Code::NotFound, "no such token", false),
+            (Code::BadRequest, "a copy needs a name", false),
+        ] {
+            let message = with_upgrade_advice(Problem::new(code, detail)).sentence();
+            assert_eq!(message.contains("upgrade it"), needs_upgrade, "{message}");
+        }
+    }
 }

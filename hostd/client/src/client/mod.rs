@@ -254,7 +254,7 @@ async fn error_from_response(endpoint: &Endpoint, response: Response) -> ClientE
         Err(error) => return error,
     };
     match serde_json::from_slice::<Problem>(&bytes) {
-        Ok(problem) if is_problem => ClientError::Problem(Box::new(problem)),
+        Ok(problem) if is_problem => ClientError::Problem(Box::new(error::with_upgrade_advice(problem))),
         _ => ClientError::NotOurs { whom: endpoint.to_string(), status: status.as_u16() },
     }
 }

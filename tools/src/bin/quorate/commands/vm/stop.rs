@@ -3,10 +3,12 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use hostd_api::routes;
+use hostd_api::read::Item;
+use hostd_api::routes::{self, Request};
 use hostd_api::vm::{DesiredView, ShutdownQuery, VmStop, VmView};
+use hostd_api::write::WriteResponse;
 use statemachine::Seq;
-use statemachine::state::{Exit, ExitReason, StopMode};
+use statemachine::state::{Exit, ExitReason, ShutdownOptions, StopMode};
 use statemachine::view::VmStatus;
 
 use super::args::ShutdownArgs;
@@ -20,13 +22,19 @@ use crate::wait::{PollResult, format_duration};
 
 /// The command outlasts the timeout of the shutdown by this, so that it sees the result.
 const REPORT_MARGIN: Duration = Duration::from_secs(10);
+/// A host of release 0.4 ignores the timeout of a request, and by default cuts the guest's power after this time.
+const FORCED_POWER_OFF_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn stop(context: &Context, vm: &str, power_off: bool, options: ShutdownArgs) -> Result<(), Failure> {
     let (mode, query) = match power_off {
         true => (StopMode::PowerOff, ShutdownQuery { timeout_s: None }),
         false => (StopMode::Shutdown, shutdown_query(options)),
     };
-    let response = context.client.call(routes::vms_stop(vm, &VmStop { mode }).query(&query)).await?;
+    let request = routes::vms_stop(vm, &VmStop { mode }).query(&query);
+    let response = match power_off {
+        true => context.client.call(request).await?,
+        false => request_shutdown(context, vm, options, request).await?,
+    };
     if context.waiting.no_wait {
         let view = current_view(context, vm, response.seq).await;
         let outcome = if view.is_some_and(|view| view.status == VmStatus::Down) { "Down" } else { "being stopped" };
@@ -49,7 +57,7 @@ pub(crate) async fn stop(context: &Context, vm: &str, power_off: bool, options: 
 
 pub(crate) async fn reboot(context: &Context, vm: &str, options: ShutdownArgs) -> Result<(), Failure> {
     let query = shutdown_query(options);
-    let response = context.client.call(routes::vms_reboot(vm).query(&query)).await?;
+    let response = request_shutdown(context, vm, options, routes::vms_reboot(vm).query(&query)).await?;
     if context.waiting.no_wait {
         return confirm(context, &response, &format!("VM {vm} is being rebooted"));
     }
@@ -64,6 +72,46 @@ pub(crate) async fn reboot(context: &Context, vm: &str, options: ShutdownArgs) -
     let running = running.map_err(|failure| with_power_off_advice(failure, vm))?;
     let host = running.host_name.as_deref().unwrap_or("-");
     confirm(context, &response, &format!("VM {} is Up on host {host}", running.name))
+}
+
+/// Sends `request`, unless the VM's host would cut the guest's power before the timeout.
+async fn request_shutdown(
+    context: &Context,
+    vm: &str,
+    options: ShutdownArgs,
+    request: Request<WriteResponse>,
+) -> Result<WriteResponse, Failure> {
+    let client = &context.client;
+    if !exceeds_forced_power_off(options) {
+        return Ok(client.call(request).await?);
+    }
+    let Some(host) = client.call(routes::vms_show(vm)).await?.item.host_name else {
+        return Ok(client.call(request).await?);
+    };
+    let level = client.call(routes::hosts_show(&host)).await.ok().map(|host| host.item.feature_level);
+    if level.is_some_and(|level| level < ShutdownOptions::FEATURE_LEVEL) {
+        return Err(Failure::Local(format!(
+            "VM {vm} runs on host {host}, whose release ignores --timeout and cuts the power after 60 s by default; \
+             upgrade that host, migrate the VM to an upgraded one, or shut it down from within the guest"
+        )));
+    }
+    let response = client.call(request).await?;
+    // The members of a project cannot read hosts, and learn only from the result that the timeout was ignored.
+    if level.is_none()
+        && let Ok(Item { item: view, .. }) = client.call(routes::vms_show(vm).min_seq(response.seq)).await
+        && (view.rebooting || view.status == VmStatus::PoweringDown)
+        && view.shutdown_timeout_s.is_none()
+    {
+        output::warn(&format!(
+            "warning: the site ignores --timeout until all its hosts are upgraded, so host {host} may cut the power of \
+             VM {vm} after 60 s"
+        ));
+    }
+    Ok(response)
+}
+
+fn exceeds_forced_power_off(options: ShutdownArgs) -> bool {
+    options.timeout.is_some_and(|timeout| timeout > FORCED_POWER_OFF_TIMEOUT)
 }
 
 fn timeout_s(options: ShutdownArgs) -> Option<u32> {
@@ -171,5 +219,11 @@ mod tests {
     fn only_the_timeout_option_limits_the_wait() {
         assert_eq!(wait_timeout(ShutdownArgs { timeout: None }, REPORT_MARGIN), None);
         assert_eq!(wait_timeout(timeout(600), REPORT_MARGIN), Some(Duration::from_secs(610)));
+    }
+
+    #[test]
+    fn only_a_timeout_above_a_minute_needs_an_upgraded_host() {
+        let options = [ShutdownArgs { timeout: None }, timeout(60), timeout(61)];
+        assert_eq!(options.map(exceeds_forced_power_off), [false, false, true]);
     }
 }
