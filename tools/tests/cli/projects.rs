@@ -55,6 +55,11 @@ fn a_member_does_the_daily_jobs_and_another_project_sees_none_of_them() {
         assert!(own.contains("shop") && !other.contains("shop"), "{line}:\n{own}\n{other}");
     }
     host.rejects(&format!("{bob} --project shop vm list"), "shop");
+    let operator = user_options(&dir, &host, "kim", "operator --project shop");
+    host.rejects(&format!("{operator} disk set shop-db-root --comment mine"), "the role admin on the project");
+    for line in ["disk delete shop-image", "template delete shop-gold", "vm clone shop-db shop-twin"] {
+        host.rejects(&format!("{operator} {line}"), "the role admin on your project");
+    }
     host.rejects(&format!("{bob} backup create shop-image --kind disk"), "does not exist");
     host.rejects(&format!("{bob} backup create shop-gold --kind template"), "does not exist");
 

@@ -110,6 +110,15 @@ fn may_create_vms(roles: &Roles, state: &State) -> bool {
     roles.first_admin_cluster(state).is_some() || roles.highest_on_projects() == Some(UserRole::Admin)
 }
 
+/// A member of a project is pointed to its role admin, which replaces `role` on `object`.
+fn missing_role(roles: &Roles, role: UserRole, object: &str) -> Problem {
+    if roles.highest_on_projects().is_some() {
+        return project_access::denial(reasons::PROJECT_ADMIN_REQUIRED);
+    }
+    let why = format!("the request is not permitted: {}", reasons::role_required(&role, &object));
+    Problem::new(Code::Forbidden, why).action("request that role from an administrator")
+}
+
 /// The caller and context of one write request.
 #[derive(Clone)]
 pub struct Writer {
@@ -248,10 +257,8 @@ impl Writer {
     fn reject_without_admin_cluster(&self) -> Result<(), Problem> {
         let fold = self.host.member.fold();
         let roles = self.caller.narrow_roles(&fold.state);
-        if roles.is_some_and(|roles| !may_create_vms(&roles, &fold.state)) {
-            let why =
-                format!("the request is not permitted: {}", reasons::role_required(&"admin", &reasons::SCOPE_CLUSTER));
-            return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
+        if let Some(roles) = roles.filter(|roles| !may_create_vms(roles, &fold.state)) {
+            return Err(missing_role(&roles, UserRole::Admin, reasons::SCOPE_CLUSTER));
         }
         Ok(())
     }
@@ -267,12 +274,11 @@ impl Writer {
         let fold = self.host.member.fold();
         let state = &fold.state;
         let is_sufficient =
-            |roles: Roles| may_create_vms(&roles, state) || highest_role(&roles, state) >= Some(required_role);
-        if self.caller.narrow_roles(state).is_none_or(is_sufficient) {
-            return Ok(());
+            |roles: &Roles| may_create_vms(roles, state) || highest_role(roles, state) >= Some(required_role);
+        match self.caller.narrow_roles(state) {
+            Some(roles) if !is_sufficient(&roles) => Err(missing_role(&roles, required_role, object)),
+            _ => Ok(()),
         }
-        let why = format!("the request is not permitted: {}", reasons::role_required(&required_role, &object));
-        Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"))
     }
 
     fn actor(&self) -> Actor {

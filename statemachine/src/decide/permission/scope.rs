@@ -194,6 +194,10 @@ impl ScopeRules<'_> {
 
     pub(in crate::decide) fn disk(&self, disk: DiskId) -> Option<Scope> {
         let owner_scope = self.state.recorded_owner(&OwnedObject::Disk(disk)).map(|it| self.state.project_scope(it));
+        // A member who is no admin is denied either way, and the denial should name the least role that suffices.
+        if owner_scope.is_some_and(|owner| self.roles.on(self.state, owner).is_some() && !self.is_admin(owner)) {
+            return owner_scope;
+        }
         owner_scope.or_else(|| self.new_object(None)).filter(|_| self.roles.manages_disks(self.state, &[disk]))
     }
 
