@@ -11,7 +11,25 @@ mod table;
 pub use request::{EncodedRequest, Request};
 pub use table::*;
 
+use std::time::Duration;
+
 use crate::read::Item;
+
+/// The host first reads the repository, which takes minutes if it has many backups, and for a guest's files starts
+/// libguestfs.
+const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(1800);
+/// The host first aggregates the samples and events of the period.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// How long a client waits for a response to the path with these segments, if the table declares that.
+pub fn declared_timeout(segments: &[&str]) -> Option<Duration> {
+    let is_match = |path: &str| {
+        let pattern = path.split('/').skip(1);
+        pattern.clone().count() == segments.len()
+            && pattern.zip(segments).all(|(expected, actual)| expected.starts_with('{') || expected == *actual)
+    };
+    table::TIMEOUTS.iter().find(|(path, _)| is_match(path)).map(|(_, timeout)| *timeout)
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
@@ -53,14 +71,16 @@ pub enum Absent {}
 /// The response of a route that returns a file, a stream or no content.
 pub enum NotJson {}
 
-/// Declares routes, each as `Method "path" operation_id(path parameters) query(T) body(T) -> Response;`.
+/// Declares routes, each as `Method "path" operation_id(path parameters) query(T) body(T) timeout(D) -> Response;`.
 ///
-/// The query and the body are optional.
+/// The query, the body and the timeout are optional. A timeout applies to every method of its path.
 macro_rules! declare_routes {
     ($(
         $method:ident $path:literal $name:ident($($parameter:ident),*)
-        $(query($query:ty))? $(body($body:ty))? -> $response:ident $(<$content:ty>)?;
-    )+) => {$(
+        $(query($query:ty))? $(body($body:ty))? $(timeout($timeout:ident))? -> $response:ident $(<$content:ty>)?;
+    )+) => {
+        pub(super) const TIMEOUTS: &[(&str, std::time::Duration)] = &[$($(($path, $timeout),)?)+];
+    $(
         #[doc = concat!("The route `", $path, "`.")]
         #[allow(non_camel_case_types)]
         pub enum $name {}
@@ -147,6 +167,14 @@ mod tests {
         for names in [&["vm"][..], &["nic", "vm"], &["v", "nic"], &["vm", "nics"], &["vm", "nic", "port"]] {
             assert!(!has_parameters(path, names), "{names:?}");
         }
+    }
+
+    #[test]
+    fn a_timeout_applies_to_the_paths_that_declare_it() {
+        assert_eq!(declared_timeout(&["v1", "repositories", "vault", "ledger"]), Some(REPOSITORY_TIMEOUT));
+        assert_eq!(declared_timeout(&["v1", "reports", "uptime", "csv"]), Some(REPORT_TIMEOUT));
+        assert_eq!(declared_timeout(&["v1", "repositories"]), None);
+        assert_eq!(declared_timeout(&["v1", "vms", "web1"]), None);
     }
 
     #[test]

@@ -7,8 +7,8 @@ use statemachine::state::LdapFilters;
 use statemachine::storage::SnapshotSchedule;
 
 use super::{
-    Absent, Envelope, Method, NotJson, OptionalItem, Request, Route, declare_response, declare_routes, has_parameters,
-    type_or_absent,
+    Absent, Envelope, Method, NotJson, OptionalItem, REPORT_TIMEOUT, REPOSITORY_TIMEOUT, Request, Route,
+    declare_response, declare_routes, has_parameters, type_or_absent,
 };
 use crate::action::{HostActions, VmActions};
 use crate::affinity::{AffinityGroupCreate, AffinityGroupPatch, AffinityGroupView};
@@ -324,42 +324,50 @@ declare_routes! {
     Get "/v1/quotas" quotas() query(ReadQuery) -> List<QuotaView>;
     Get "/v1/reason" reason_show() query(ReasonQuery) -> ReasonView;
     Post "/v1/rehearsals" rehearsals_rehearse() body(Scenario) -> RehearsalView;
-    Get "/v1/reports/{report}" reports_show(report) query(ReportQuery) -> ReportView;
-    Get "/v1/reports/{report}/csv" reports_csv(report) query(ReportQuery) -> NotJson;
+    Get "/v1/reports/{report}" reports_show(report) query(ReportQuery) timeout(REPORT_TIMEOUT) -> ReportView;
+    Get "/v1/reports/{report}/csv" reports_csv(report) query(ReportQuery) timeout(REPORT_TIMEOUT) -> NotJson;
     Get "/v1/repositories" repositories_list() query(ReadQuery) -> List<RepositoryView>;
     Post "/v1/repositories" repositories_add() body(RepositoryAddRequest) -> WriteResponse;
-    Patch "/v1/repositories/{repository}" repositories_change(repository) body(RepositoryPatch) -> WriteResponse;
-    Delete "/v1/repositories/{repository}" repositories_remove(repository) -> WriteResponse;
+    Patch "/v1/repositories/{repository}" repositories_change(repository) body(RepositoryPatch)
+        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+    Delete "/v1/repositories/{repository}" repositories_remove(repository) timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
     Get "/v1/repositories/{repository}/backups" repositories_backups_list_backups(repository)
-        query(BackupQuery) -> List<BackupView>;
+        query(BackupQuery) timeout(REPOSITORY_TIMEOUT) -> List<BackupView>;
     Get "/v1/repositories/{repository}/backups/{backup}" repositories_backups_show_backup(repository, backup)
-        -> Item<BackupDetails>;
+        timeout(REPOSITORY_TIMEOUT) -> Item<BackupDetails>;
     Patch "/v1/repositories/{repository}/backups/{backup}" repositories_backups_change_backup(repository, backup)
-        body(BackupPatch) -> WriteResponse;
+        body(BackupPatch) timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
     Delete "/v1/repositories/{repository}/backups/{backup}" repositories_backups_remove_backup(repository, backup)
-        -> WriteResponse;
+        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
     Get "/v1/repositories/{repository}/backups/{backup}/file-content"
-        repositories_backups_file_content_download_file(repository, backup) query(BackupFileQuery) -> NotJson;
+        repositories_backups_file_content_download_file(repository, backup) query(BackupFileQuery)
+        timeout(REPOSITORY_TIMEOUT) -> NotJson;
     Get "/v1/repositories/{repository}/backups/{backup}/files" repositories_backups_files_list_files(repository, backup)
-        query(BackupFileQuery) -> BackupDirectory;
+        query(BackupFileQuery) timeout(REPOSITORY_TIMEOUT) -> BackupDirectory;
     Get "/v1/repositories/{repository}/backups/{backup}/gaps" repositories_backups_gaps_list_gaps(repository, backup)
-        -> List<BackupGap>;
+        timeout(REPOSITORY_TIMEOUT) -> List<BackupGap>;
     Post "/v1/repositories/{repository}/backups/{backup}/restore"
-        repositories_backups_restore_restore_backup(repository, backup) body(BackupRestore) -> RestoreResponse;
+        repositories_backups_restore_restore_backup(repository, backup) body(BackupRestore)
+        timeout(REPOSITORY_TIMEOUT) -> RestoreResponse;
     Post "/v1/repositories/{repository}/backups/{backup}/salvage"
-        repositories_backups_salvage_salvage_backup(repository, backup) -> WriteResponse;
+        repositories_backups_salvage_salvage_backup(repository, backup) timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
     Post "/v1/repositories/{repository}/backups/{backup}/verify"
-        repositories_backups_verify_verify_backup(repository, backup) -> WriteResponse;
-    Post "/v1/repositories/{repository}/copy" repositories_copy(repository) -> WriteResponse;
-    Get "/v1/repositories/{repository}/key" repositories_key(repository) -> RecoveryKey;
+        repositories_backups_verify_verify_backup(repository, backup) timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+    Post "/v1/repositories/{repository}/copy" repositories_copy(repository)
+        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+    Get "/v1/repositories/{repository}/key" repositories_key(repository) timeout(REPOSITORY_TIMEOUT) -> RecoveryKey;
     Get "/v1/repositories/{repository}/ledger" repositories_ledger_list_ledger(repository)
-        query(LedgerQuery) -> List<LedgerEntryView>;
-    Post "/v1/repositories/{repository}/prune" repositories_prune(repository) -> WriteResponse;
-    Post "/v1/repositories/{repository}/rebuild-ledger" repositories_rebuild_ledger(repository) -> WriteResponse;
-    Post "/v1/repositories/{repository}/rotate-key" repositories_rotate_key(repository) -> WriteResponse;
+        query(LedgerQuery) timeout(REPOSITORY_TIMEOUT) -> List<LedgerEntryView>;
+    Post "/v1/repositories/{repository}/prune" repositories_prune(repository)
+        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+    Post "/v1/repositories/{repository}/rebuild-ledger" repositories_rebuild_ledger(repository)
+        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+    Post "/v1/repositories/{repository}/rotate-key" repositories_rotate_key(repository)
+        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
     Put "/v1/repositories/{repository}/settings" repositories_settings_configure(repository)
-        body(RepositorySettings) -> WriteResponse;
-    Post "/v1/repositories/{repository}/verify" repositories_verify(repository) -> WriteResponse;
+        body(RepositorySettings) timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+    Post "/v1/repositories/{repository}/verify" repositories_verify(repository)
+        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
     Get "/v1/repository-settings" repository_settings_list_settings() query(ReadQuery) -> List<RepositorySettingsView>;
     Get "/v1/role-assignments" role_assignments_list() query(ReadQuery) -> List<RoleAssignment>;
     Post "/v1/role-assignments" role_assignments_grant() body(RoleAssignment) -> WriteResponse;

@@ -124,12 +124,8 @@ impl Endpoint {
     }
 }
 
-/// A host reads a repository before it responds about it, which takes minutes if it has many backups.
 fn timeout_of(request: &EncodedRequest) -> std::time::Duration {
-    request.timeout.unwrap_or(match request.segments()[..] {
-        ["v1", "repositories", _, _, ..] => super::storage::STORAGE_TIMEOUT,
-        _ => REQUEST_TIMEOUT,
-    })
+    request.timeout.or_else(|| routes::declared_timeout(&request.segments())).unwrap_or(REQUEST_TIMEOUT)
 }
 
 #[cfg(test)]
@@ -140,7 +136,7 @@ mod tests {
     fn a_request_that_reads_a_repository_gets_the_long_timeout() {
         let rebuild = encode(routes::repositories_rebuild_ledger("vault")).unwrap();
         let show = encode(routes::repositories_backups_show_backup("vault", "1f")).unwrap();
-        assert_eq!([&rebuild, &show].map(timeout_of), [crate::client::storage::STORAGE_TIMEOUT; 2]);
+        assert_eq!([&rebuild, &show].map(timeout_of), [std::time::Duration::from_secs(1800); 2]);
         assert_eq!(timeout_of(&encode(routes::repositories_list()).unwrap()), REQUEST_TIMEOUT);
     }
 }

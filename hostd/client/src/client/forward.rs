@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hostd_api::IDEMPOTENCY_KEY_HEADER;
+use hostd_api::{IDEMPOTENCY_KEY_HEADER, routes};
 use reqwest::header::HeaderMap;
 use reqwest::{Method, Response};
 use tokio::time::timeout;
@@ -62,13 +62,9 @@ impl Forwarder {
     /// Tries the host that responded last, then the others. Any response counts, including an error response.
     pub async fn send(&self, request: &ForwardedRequest) -> Result<ForwardedResponse, ClientError> {
         let (first_index, count) = (self.current.load(Ordering::Relaxed), self.endpoints.len());
-        let request_timeout = match request.is_retryable() {
-            // The host first reads the repository, and for a guest's files starts libguestfs.
-            _ if request.path.starts_with("/v1/repositories/") => super::storage::STORAGE_TIMEOUT,
-            _ if request.path.starts_with("/v1/reports/") => NON_RETRYABLE_TIMEOUT,
-            true => HEADERS_TIMEOUT,
-            false => NON_RETRYABLE_TIMEOUT,
-        };
+        let default_timeout = if request.is_retryable() { HEADERS_TIMEOUT } else { NON_RETRYABLE_TIMEOUT };
+        let segments: Vec<&str> = request.path.split('/').skip(1).collect();
+        let request_timeout = routes::declared_timeout(&segments).unwrap_or(default_timeout);
         let mut last_error = ClientError::NoServer;
         for endpoint_index in (first_index..first_index + count).map(|offset| offset % count) {
             let endpoint = &self.endpoints[endpoint_index];
