@@ -66,7 +66,9 @@ build: dependencies bundle demo-packages ## Build all binaries, and install what
 package: bundle ## The .deb and the .rpm for hosts, with apt and dnf metadata, in target/package
 	@$(SETUP) package
 	$(if $(SYSROOT),hostd/packaging/sysroot/run "$(SYSROOT)") cargo build --release --target-dir "$(PACKAGE_BUILD)" $(PACKAGED) --bins
-	hostd/packaging/package --format all --glibc $(GLIBC) --deb-compression xz "$(PACKAGE_BUILD)/release" target/package
+	hostd/packaging/notices $(PACKAGED) >"$(PACKAGE_BUILD)/third-party-notices"
+	hostd/packaging/package --format all --glibc $(GLIBC) --deb-compression xz \
+		--notices "$(PACKAGE_BUILD)/third-party-notices" "$(PACKAGE_BUILD)/release" target/package
 	hostd/packaging/repository target/package
 
 # Development builds have debug assertions and the features of the tests, which can hide an error in the package's code.

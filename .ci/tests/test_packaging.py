@@ -69,6 +69,13 @@ class Packaging(unittest.TestCase):
         for path in ["lib/firewalld/services/quorate.xml", "lib/udev/rules.d/56-quorate.rules", "share/quorate/installer"]:
             self.assertIn(f"usr/{path}", modes(self.host))
 
+    def test_the_package_has_the_notices(self):
+        notices, unpacked = self.directory / "notices", self.directory / "unpacked"
+        notices.write_text("MIT License\n")
+        deb = run(PACKAGING / "package", "--notices", notices, self.programs, self.out).stdout.strip()
+        run("dpkg-deb", "--extract", deb, unpacked)
+        self.assertEqual((unpacked / "usr/share/quorate/third-party-notices").read_text(), "MIT License\n")
+
     def test_the_udev_rule_runs_after_the_flags_are_reset_and_before_a_volume_is_scanned(self):
         self.install()
         rules = (self.host / "usr/lib/udev/rules.d").iterdir()
