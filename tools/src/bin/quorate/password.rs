@@ -17,8 +17,26 @@ pub(crate) fn read(path: &Path) -> Result<SecretText, Failure> {
     let text = textfile::read_text_file_or_stdin(path, MAX_BYTES).map_err(|error| failed(error.to_string()))?;
     match text.split(['\r', '\n']).next().unwrap_or_default() {
         "" => Err(failed("the first line is empty".to_owned())),
-        line => Ok(SecretText::new(line)),
+        line => {
+            warn_of_whitespace(path, line);
+            Ok(SecretText::new(line))
+        }
     }
+}
+
+/// `echo secret > file` in cmd.exe appends a space. It is not trimmed, because a real secret can end with one.
+pub(crate) fn warn_of_whitespace(path: &Path, secret: &str) {
+    if has_stray_whitespace(secret) {
+        crate::output::warn(&format!(
+            "the secret in {} has leading or trailing whitespace or a line break, which is not removed; if that is \
+             unintended, correct the file and set the secret again",
+            path.display()
+        ));
+    }
+}
+
+fn has_stray_whitespace(secret: &str) -> bool {
+    secret != secret.trim() || secret.contains(['\r', '\n'])
 }
 
 /// Prompts twice for a new password, without echo. Raw mode ensures that Ctrl-C cannot leave echo disabled.
@@ -91,6 +109,14 @@ fn read_edited_line(keys: impl Iterator<Item = u8>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_spaces_between_words_pass_without_a_warning() {
+        assert!(!has_stray_whitespace("correct horse"));
+        for secret in ["secret ", "\tsecret", "secret\u{a0}", "secret\n# comment"] {
+            assert!(has_stray_whitespace(secret), "{secret:?}");
+        }
+    }
 
     #[test]
     fn line_editing_keys_are_handled() {

@@ -133,7 +133,9 @@ pub(crate) async fn run(context: &Context, command: WebhookCommand) -> Result<()
 fn read(path: &Path) -> Result<String, Failure> {
     let text = textfile::read_text_file(path, SECRET_FILE_MAX_BYTES);
     let text = text.map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    let secret = text.trim_end_matches(['\r', '\n']);
+    crate::password::warn_of_whitespace(path, secret);
+    Ok(secret.to_owned())
 }
 
 impl Tabular for List<WebhookView> {
