@@ -64,11 +64,16 @@ pub(crate) fn ssh_key(text: &str) -> Result<String, Failure> {
     if text.trim().contains(char::is_whitespace) && !path.is_file() {
         return Ok(text.to_owned());
     }
-    textfile::read_text_file(path, FirstBoot::MAX_KEYS * FirstBoot::MAX_KEY_BYTES).map_err(|error| {
+    let keys = textfile::read_text_file(path, FirstBoot::MAX_KEYS * FirstBoot::MAX_KEY_BYTES).map_err(|error| {
         Failure::Local(format!(
             "{text:?} is neither an SSH key (`ssh-ed25519 AAAA... name`) nor a readable key file: {error}"
         ))
-    })
+    })?;
+    // The guest would get no key, and `vm set` would remove its keys.
+    if keys.trim().is_empty() {
+        return Err(Failure::Local(format!("the key file {text} is empty; use the .pub file of `ssh-keygen`")));
+    }
+    Ok(keys)
 }
 
 fn user_data(path: &Path) -> Result<String, Failure> {

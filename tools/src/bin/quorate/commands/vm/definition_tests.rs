@@ -114,3 +114,9 @@ fn user_data_is_decompressed_and_cloud_config_is_validated() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn an_empty_ssh_key_file_is_rejected() {
+    let error = ssh_key("/dev/null").unwrap_err().to_string();
+    assert!(error.contains("/dev/null is empty"), "{error}");
+}

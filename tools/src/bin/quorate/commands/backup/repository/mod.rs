@@ -155,7 +155,7 @@ async fn warn_if_append_only(context: &Context, name: &str) -> bool {
 /// Returns a request without a name and a key.
 pub(crate) fn read_location(args: LocationArgs) -> Result<RepositoryAddRequest, Failure> {
     let LocationArgs { directory, nfs, nfs_version, s3, credentials, region, s3_ca_file, proxy } = args;
-    let ca = s3_ca_file.map(|path| read_text("CA certificate", &path)).transpose()?;
+    let ca = s3_ca_file.as_deref().map(read_ca).transpose()?;
     let s3 = s3.zip(read_credentials(credentials)?).map(|(url, credentials)| S3Body { url, region, credentials, ca });
     let nfs = nfs.map(|export| NfsBody { export, version: nfs_version });
     Ok(RepositoryAddRequest { directory, nfs, s3, proxy, ..RepositoryAddRequest::default() })
@@ -203,6 +203,18 @@ fn read_text(what: &str, path: &Path) -> Result<String, Failure> {
         .map_err(|error| Failure::Local(format!("cannot read the {what} from {}: {error}", path.display())))
 }
 
+/// An empty CA in a request selects the CAs of each host, which the user meant to replace.
+fn read_ca(path: &Path) -> Result<String, Failure> {
+    let text = read_text("CA certificate", path)?;
+    if text.trim().is_empty() {
+        return Err(Failure::Local(format!(
+            "the CA file {} is empty; export the certificate again, or omit --s3-ca-file to use the CAs of each host",
+            path.display()
+        )));
+    }
+    Ok(text)
+}
+
 pub(crate) fn read_or_prompt_key(file: Option<&Path>) -> Result<SecretText, Failure> {
     let Some(path) = file else {
         return password::prompt_secret("Recovery key", "the prompt for the key needs a terminal; use --key-file");
@@ -220,4 +232,15 @@ fn extract_key(text: &str) -> Option<String> {
     let lines: Vec<_> = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty()).collect();
     let labeled = lines.iter().find_map(|line| line.strip_prefix(KEY_LABEL));
     labeled.or(if let [only] = lines[..] { Some(only) } else { None }).map(|key| key.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_ca_file_is_rejected() {
+        let error = read_ca(Path::new("/dev/null")).unwrap_err().to_string();
+        assert!(error.contains("/dev/null is empty"), "{error}");
+    }
 }
