@@ -89,7 +89,7 @@ pub enum SeedError {
     UserDataKind,
     #[error("user data starts with a Markdown code fence: remove the lines with ```")]
     UserDataFence,
-    #[error("the Ignition config is not valid JSON: correct line {line}, column {column}")]
+    #[error("the Ignition config is not valid JSON, or is nested too deeply: correct line {line}, column {column}")]
     IgnitionSyntax { line: usize, column: usize },
     #[error("user data in JSON must be an Ignition config, but {0}")]
     Ignition(&'static str),
