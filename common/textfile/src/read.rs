@@ -13,9 +13,22 @@ pub fn read(reader: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     reader.take(max_bytes as u64 + 1).read_to_end(&mut bytes)?;
     match bytes.len() > max_bytes {
-        true => Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("it is larger than {max_bytes} bytes"))),
+        true => Err(too_large(max_bytes)),
         false => Ok(bytes),
     }
+}
+
+/// Like [`read`], but rejects an oversized regular file without reading it, which matters for a high limit.
+pub fn read_file(path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
+    let file = File::open(path)?;
+    match file.metadata()?.len() > max_bytes as u64 {
+        true => Err(too_large(max_bytes)),
+        false => read(file, max_bytes),
+    }
+}
+
+fn too_large(max_bytes: usize) -> io::Error {
+    io::Error::new(io::ErrorKind::FileTooLarge, format!("it is larger than {max_bytes} bytes"))
 }
 
 /// Like [`read`], but decodes the bytes.

@@ -81,3 +81,11 @@ proptest! {
         prop_assert_eq!(decode(&utf16(&marked, true)), Ok(text));
     }
 }
+
+#[test]
+fn a_file_may_be_exactly_as_large_as_the_limit() {
+    let path = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"));
+    let bytes = std::fs::read(path).unwrap();
+    assert_eq!(textfile::read_file(path, bytes.len()).unwrap(), bytes);
+    assert_eq!(textfile::read_file(path, bytes.len() - 1).unwrap_err().kind(), std::io::ErrorKind::FileTooLarge);
+}

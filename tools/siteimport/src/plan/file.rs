@@ -12,6 +12,9 @@ const HEADER: &str = "\
 # the `skip` of an object. Then run `plan` again with this file: it keeps your edits, and shows their effects.
 ";
 
+/// The parser quotes an unexpected value, which can be the whole file.
+const CAUSE_MAX_CHARS: usize = 1000;
+
 pub fn write_plan(plan: &SiteImportPlan) -> String {
     // JSON is YAML too.
     HEADER.to_owned() + &serde_norway::to_string(plan).unwrap_or_else(|_| serde_json::json!(plan).to_string())
@@ -26,7 +29,7 @@ pub fn read_plan(bytes: &[u8]) -> Result<SiteImportPlan> {
     }
     // YAML does not allow all of JSON, such as indentation by tabs.
     let parsed = serde_json::from_str(&text).or_else(|_| vmdef::yaml::from_str(&text));
-    let plan = parsed.map_err(|error| invalid(error.to_string()))?;
+    let plan = parsed.map_err(|error| invalid(error.to_string().chars().take(CAUSE_MAX_CHARS).collect()))?;
     check(&plan).map(|()| plan)
 }
 

@@ -369,5 +369,6 @@ fn a_plan_is_read_as_editors_save_it() {
     let line = 1 + yaml.lines().position(|it| it.contains("skip: false")).unwrap();
     let error = read_plan(yaml.replacen("skip: false", "skipp: true", 1).as_bytes()).unwrap_err().to_string();
     assert!(error.contains("skipp") && error.contains(&format!("line {line}")), "{error}");
+    assert!(read_plan(&[b'a'; 5000]).unwrap_err().to_string().len() < 2000);
     assert!(read_plan(yaml.replace("assumed_rate_mib: 100", "assumed_rate_mib: 0").as_bytes()).is_err());
 }

@@ -220,7 +220,7 @@ fn unreadable(path: &Path, why: impl std::fmt::Display) -> Failure {
 }
 
 fn read_plan(path: &Path) -> Result<Option<SiteImportPlan>, Failure> {
-    match std::fs::File::open(path).and_then(|file| textfile::read(file, PLAN_MAX_BYTES)) {
+    match textfile::read_file(path, PLAN_MAX_BYTES) {
         Ok(bytes) => siteimport::read_plan(&bytes).map(Some).map_err(|error| unreadable(path, error)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(unreadable(path, error)),
