@@ -85,12 +85,17 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     if bytes.len() > MAX_PAYLOAD {
         return Err(CodecError::TooLong { len: bytes.len(), limit: MAX_PAYLOAD });
     }
-    let (value, consumed) =
-        bincode::serde::decode_from_slice(bytes, CONFIG).map_err(|error| CodecError::BadValue(error.to_string()))?;
-    match bytes.len() - consumed {
-        0 => Ok(value),
-        trailing => Err(CodecError::TrailingBytes(trailing)),
+    match bincode::serde::decode_from_slice(bytes, CONFIG) {
+        Ok((value, consumed)) if consumed == bytes.len() => Ok(value),
+        Ok((_, consumed)) => Err(CodecError::TrailingBytes(bytes.len() - consumed)),
+        Err(error) => Err(bad_value(error)),
     }
+}
+
+// Not a closure in `decode`, which would be compiled for each of hundreds of types.
+#[cold]
+fn bad_value(error: bincode::error::DecodeError) -> CodecError {
+    CodecError::BadValue(error.to_string())
 }
 
 /// Wraps a payload into a record.

@@ -4,16 +4,22 @@
 //! entries (a multiset hash). Changing one entity costs one hash, and no list of "touched" entities
 //! can be wrong. The sum is recomputed in full at each snapshot and compared.
 
+mod key;
+
 use std::any::Any;
 use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
+use imbl::ordmap::{self, DiffItem};
+use imbl::shared_ptr::DefaultSharedPtr;
 use serde::{Deserialize, Serialize};
 
+use self::key::{DynLookupKey, ErasedKey, lookup_key};
+pub use self::key::{KeyPrefix, MapKey};
 use crate::codec;
 
 /// 256 bits, little-endian limbs; addition is modulo 2^256.
@@ -77,30 +83,35 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// An entity with the hash and length of its canonical encoding.
-struct Hashed<V: ?Sized> {
+/// A key and its entity, with the hash and length of their canonical encoding.
+struct Hashed<P: ?Sized> {
     encoding: Encoding,
-    value: V,
+    pair: P,
 }
 
-/// An entity without its type. `imbl` is then instantiated for each type of key, and not for each map of the state.
+/// A key and its entity without their types.
 #[derive(Clone)]
 struct Entry(Arc<Hashed<dyn Any + Send + Sync>>);
 
-const WRONG_TYPE_MESSAGE: &str = "a map holds only values of its own type";
+const WRONG_TYPE_MESSAGE: &str = "a map holds only keys and values of its own types";
 
 impl Entry {
-    fn value<V: MapValue>(&self) -> &V {
-        self.0.value.downcast_ref().expect(WRONG_TYPE_MESSAGE)
+    fn pair<K: MapKey, V: MapValue>(&self) -> &(K, V) {
+        self.0.pair.downcast_ref().expect(WRONG_TYPE_MESSAGE)
     }
 
-    /// Copies the value first if another map shares it.
-    fn make_mut<V: MapValue>(&mut self) -> (&mut V, &mut Encoding) {
+    /// Copies the pair first if another map shares it.
+    fn make_mut<K: MapKey, V: MapValue>(&mut self) -> (&mut (K, V), &mut Encoding) {
         if Arc::strong_count(&self.0) > 1 {
-            self.0 = Arc::new(Hashed { encoding: self.0.encoding, value: self.value::<V>().clone() });
+            self.0 = Arc::new(Hashed { encoding: self.0.encoding, pair: self.pair::<K, V>().clone() });
         }
-        let hashed = Arc::get_mut(&mut self.0).expect("no weak reference exists");
-        (hashed.value.downcast_mut().expect(WRONG_TYPE_MESSAGE), &mut hashed.encoding)
+        let hashed = self.unshared();
+        (hashed.pair.downcast_mut().expect(WRONG_TYPE_MESSAGE), &mut hashed.encoding)
+    }
+
+    #[inline(never)]
+    fn unshared(&mut self) -> &mut Hashed<dyn Any + Send + Sync> {
+        Arc::get_mut(&mut self.0).expect("no weak reference exists")
     }
 }
 
@@ -123,123 +134,65 @@ struct Encoding {
 }
 
 impl Encoding {
-    fn of<K: Serialize, V: Serialize>(domain: &str, key: &K, value: &V) -> Encoding {
-        let encoded = codec::encode(&(key, value));
+    #[inline(never)]
+    fn of(domain: &str, encoded: Vec<u8>) -> Encoding {
         Encoding { hash: Digest::of_encoded(domain, &encoded), bytes: encoded.len() as u32 }
     }
 }
 
-/// Ordered persistent map (O(1) clone) whose [`Digest`] is always current.
-///
-/// Changing a shared map copies each node on the path to the entry, with all its neighbors. So entities are behind `Arc`,
-/// and keys should be cheap to clone.
+/// The part of a [`DigestMap`] that is compiled once, and not for each map of the state (ADR 0032).
 #[derive(Clone)]
-pub struct DigestMap<K: Ord + Clone, V> {
+struct ErasedMap {
     domain: &'static str,
-    entries: OrdMap<K, Entry>,
+    entries: OrdMap<ErasedKey, Entry>,
     sum: Digest,
     bytes: u64,
-    value_type: PhantomData<V>,
 }
 
-impl<K: Ord + Clone + Serialize + fmt::Debug, V: MapValue + fmt::Debug> fmt::Debug for DigestMap<K, V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map().entries(self.iter()).finish()
-    }
-}
-
-/// Compares the values too, so that a test of a round trip notices a field that the encoding omits.
-impl<K: Ord + Clone + Serialize, V: MapValue + PartialEq> PartialEq for DigestMap<K, V> {
-    fn eq(&self, other: &Self) -> bool {
-        (self.domain, self.sum, self.bytes) == (other.domain, other.sum, other.bytes)
-            && (self.entries.ptr_eq(&other.entries) || self.iter().eq(other.iter()))
-    }
-}
-
-impl<K: Ord + Clone, V> DigestMap<K, V> {
-    /// The keys whose encoded entries differ from those of a later map. Shared nodes are skipped.
-    pub fn changed<'a>(&'a self, later: &'a DigestMap<K, V>) -> impl Iterator<Item = &'a K> {
-        self.entries.diff(&later.entries).map(|difference| match difference {
-            DiffItem::Add(key, _) | DiffItem::Remove(key, _) => key,
-            DiffItem::Update { new: (key, _), .. } => key,
-        })
-    }
-}
-
-impl<K, V> DigestMap<K, V>
-where
-    K: Ord + Clone + Serialize,
-    V: MapValue,
-{
-    /// An empty map; `domain` keeps equal encodings of different kinds apart.
-    pub fn new(domain: &'static str) -> Self {
-        DigestMap { domain, entries: OrdMap::new(), sum: Digest::default(), bytes: 0, value_type: PhantomData }
+impl ErasedMap {
+    #[inline(never)]
+    fn new(domain: &'static str) -> ErasedMap {
+        ErasedMap { domain, entries: OrdMap::new(), sum: Digest::default(), bytes: 0 }
     }
 
-    pub fn get<Q>(&self, key: &Q) -> Option<&V>
-    where
-        K: Borrow<Q>,
-        Q: Ord + ?Sized,
-    {
-        self.entries.get(key).map(Entry::value)
+    fn get(&self, key: &DynLookupKey<'_>) -> Option<&Entry> {
+        self.entries.get(key)
     }
 
-    pub fn contains(&self, key: &K) -> bool {
-        self.entries.contains_key(key)
+    fn get_mut(&mut self, key: &DynLookupKey<'_>) -> Option<&mut Entry> {
+        self.entries.get_mut(key)
     }
 
-    pub fn len(&self) -> usize {
-        self.entries.len()
+    fn iter_from(&self, first: &DynLookupKey<'_>) -> ordmap::RangedIter<'_, ErasedKey, Entry, DefaultSharedPtr> {
+        self.entries.range::<_, DynLookupKey<'_>>((Bound::Included(first), Bound::Unbounded))
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+    fn iter_mapped<T: 'static>(
+        &self,
+        convert: Box<dyn Fn(&Entry) -> T + Send>,
+    ) -> Box<dyn Iterator<Item = T> + Send + '_> {
+        Box::new(self.entries.values().map(convert))
     }
 
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        self.entries.iter().map(|(key, entry)| (key, entry.value()))
-    }
-
-    /// Iterates from `first` on, whether or not that key exists.
-    pub fn iter_from(&self, first: K) -> impl Iterator<Item = (&K, &V)> {
-        self.entries.range(first..).map(|(key, entry)| (key, entry.value()))
-    }
-
-    pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
-        self.iter().map(|(_, value)| value)
-    }
-
-    pub fn insert(&mut self, key: K, value: V) {
-        let encoding = Encoding::of(self.domain, &key, &value);
-        self.count(encoding);
-        if let Some(old) = self.entries.insert(key, Entry(Arc::new(Hashed { encoding, value }))) {
+    fn insert(&mut self, key: ErasedKey, entry: Entry) {
+        self.count(entry.0.encoding);
+        if let Some(old) = self.entries.insert(key, entry) {
             self.subtract_from_totals(old.0.encoding);
         }
     }
 
-    pub fn remove(&mut self, key: &K) -> Option<V> {
+    fn remove(&mut self, key: &DynLookupKey<'_>) -> Option<Entry> {
         let old = self.entries.remove(key)?;
         self.subtract_from_totals(old.0.encoding);
-        Some(old.value::<V>().clone())
+        Some(old)
     }
 
-    /// Retains the entries for which `keep` returns true.
-    pub fn retain(&mut self, keep: impl Fn(&K, &V) -> bool) {
-        let removed_keys: Vec<K> =
-            self.iter().filter(|(key, value)| !keep(key, value)).map(|(key, _)| key.clone()).collect();
-        for key in removed_keys {
-            self.remove(&key);
+    fn remove_all(&mut self, keys: Vec<ErasedKey>) {
+        for key in keys {
+            if let Some(old) = self.entries.remove(&key) {
+                self.subtract_from_totals(old.0.encoding);
+            }
         }
-    }
-
-    /// Changes one entity in place; an absent key is left absent (`evolve` is total).
-    pub fn update(&mut self, key: &K, change: impl FnOnce(&mut V)) {
-        let Some((value, stored)) = self.entries.get_mut(key).map(Entry::make_mut) else { return };
-        change(value);
-        let encoding = Encoding::of(self.domain, key, &*value);
-        let old = std::mem::replace(stored, encoding);
-        self.subtract_from_totals(old);
-        self.count(encoding);
     }
 
     fn count(&mut self, encoding: Encoding) {
@@ -252,23 +205,174 @@ where
         self.bytes -= u64::from(encoding.bytes);
     }
 
+    fn recompute(&self, encode: fn(&Entry) -> Vec<u8>) -> Digest {
+        let mut sum = Digest::default();
+        for entry in self.entries.values() {
+            sum.add(Digest::of_encoded(self.domain, &encode(entry)));
+        }
+        sum
+    }
+}
+
+/// Restores the types of entries. `Iterator::map` would add two generic functions to every search and fold.
+struct TypedIter<I, K, V>(I, PhantomData<(K, V)>);
+
+impl<'a, I: Iterator<Item = (&'a ErasedKey, &'a Entry)>, K: MapKey, V: MapValue> Iterator for TypedIter<I, K, V> {
+    type Item = (&'a K, &'a V);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (key, value) = self.0.next()?.1.pair();
+        Some((key, value))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.0.size_hint()
+    }
+}
+
+impl<'a, I, K: MapKey, V: MapValue> DoubleEndedIterator for TypedIter<I, K, V>
+where
+    I: DoubleEndedIterator<Item = (&'a ErasedKey, &'a Entry)>,
+{
+    fn next_back(&mut self) -> Option<Self::Item> {
+        let (key, value) = self.0.next_back()?.1.pair();
+        Some((key, value))
+    }
+}
+
+/// Ordered persistent map (O(1) clone) whose [`Digest`] is always current.
+///
+/// Changing a shared map copies each node on the path to the entry, with all its neighbors. So entries use `Arc`.
+#[derive(Clone)]
+pub struct DigestMap<K, V> {
+    erased: ErasedMap,
+    entry_type: PhantomData<(K, V)>,
+}
+
+impl<K: MapKey + fmt::Debug, V: MapValue + fmt::Debug> fmt::Debug for DigestMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+/// Compares the values too, so that a test of a round trip notices a field that the encoding omits.
+impl<K: MapKey, V: MapValue + PartialEq> PartialEq for DigestMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        let (ours, theirs) = (&self.erased, &other.erased);
+        (ours.domain, ours.sum, ours.bytes) == (theirs.domain, theirs.sum, theirs.bytes)
+            && (ours.entries.ptr_eq(&theirs.entries) || self.iter().eq(other.iter()))
+    }
+}
+
+impl<K: MapKey, V: MapValue> DigestMap<K, V> {
+    /// An empty map; `domain` keeps equal encodings of different kinds apart.
+    pub fn new(domain: &'static str) -> Self {
+        DigestMap { erased: ErasedMap::new(domain), entry_type: PhantomData }
+    }
+
+    pub fn get<Q>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+        Q: Ord + KeyPrefix + ?Sized,
+    {
+        Some(&self.erased.get(&lookup_key::<K, Q>(key))?.pair::<K, V>().1)
+    }
+
+    pub fn contains(&self, key: &K) -> bool {
+        self.erased.get(&lookup_key::<K, K>(key)).is_some()
+    }
+
+    pub fn len(&self) -> usize {
+        self.erased.entries.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.erased.entries.is_empty()
+    }
+
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+        TypedIter(self.erased.entries.iter(), PhantomData::<(K, V)>)
+    }
+
+    /// Iterates from `first` on, whether or not that key exists.
+    pub fn iter_from(&self, first: K) -> impl Iterator<Item = (&K, &V)> {
+        TypedIter(self.erased.iter_from(&lookup_key::<K, K>(&first)), PhantomData::<(K, V)>)
+    }
+
+    pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
+        self.iter().map(|(_, value)| value)
+    }
+
+    /// Converts a copy of each entry. Unlike `iter().map(convert)`, this needs no iterator type for each map.
+    #[inline(never)]
+    pub(crate) fn iter_cloned<T: 'static>(
+        &self,
+        convert: impl Fn(K, V) -> T + Send + 'static,
+    ) -> Box<dyn Iterator<Item = T> + Send + '_> {
+        self.erased.iter_mapped(Box::new(move |entry| {
+            let (key, value) = entry.pair::<K, V>().clone();
+            convert(key, value)
+        }))
+    }
+
+    /// The keys whose encoded entries differ from those of a later map. Shared nodes are skipped.
+    pub fn changed<'a>(&'a self, later: &'a DigestMap<K, V>) -> impl Iterator<Item = &'a K> {
+        self.erased.entries.diff(&later.erased.entries).map(|difference| {
+            let (DiffItem::Add(_, entry) | DiffItem::Remove(_, entry) | DiffItem::Update { new: (_, entry), .. }) =
+                difference;
+            &entry.pair::<K, V>().0
+        })
+    }
+
+    // Inlining would repeat the encoding in `evolve` and in the restore of a snapshot.
+    #[inline(never)]
+    pub fn insert(&mut self, key: K, value: V) {
+        let pair = (key, value);
+        let encoding = Encoding::of(self.erased.domain, codec::encode(&pair));
+        self.erased.insert(ErasedKey::of(&pair.0), Entry(Arc::new(Hashed { encoding, pair })));
+    }
+
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        Some(self.erased.remove(&lookup_key::<K, K>(key))?.pair::<K, V>().1.clone())
+    }
+
+    /// Retains the entries for which `keep` returns true.
+    pub fn retain(&mut self, keep: impl Fn(&K, &V) -> bool) {
+        let mut removed_keys = Vec::new();
+        for (erased_key, entry) in &self.erased.entries {
+            let (key, value) = entry.pair();
+            if !keep(key, value) {
+                removed_keys.push(erased_key.clone());
+            }
+        }
+        self.erased.remove_all(removed_keys);
+    }
+
+    /// Changes one entity in place; an absent key is left absent (`evolve` is total).
+    pub fn update(&mut self, key: &K, change: impl FnOnce(&mut V)) {
+        let domain = self.erased.domain;
+        let Some(entry) = self.erased.get_mut(&lookup_key::<K, K>(key)) else { return };
+        let (pair, stored) = entry.make_mut::<K, V>();
+        change(&mut pair.1);
+        let encoding = Encoding::of(domain, codec::encode(&*pair));
+        let old = std::mem::replace(stored, encoding);
+        self.erased.subtract_from_totals(old);
+        self.erased.count(encoding);
+    }
+
     /// The encoded size of all entries.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.erased.bytes
     }
 
     /// The incrementally maintained digest.
     pub fn digest(&self) -> Digest {
-        self.sum
+        self.erased.sum
     }
 
     /// Recomputes the digest from every entry. Differs from [`Self::digest`] only if memory is corrupt.
     pub fn recompute(&self) -> Digest {
-        let mut sum = Digest::default();
-        for (key, value) in self.iter() {
-            sum.add(Encoding::of(self.domain, key, value).hash);
-        }
-        sum
+        self.erased.recompute(|entry| codec::encode(entry.pair::<K, V>()))
     }
 
     /// Entries in key order, as they are written to a snapshot.

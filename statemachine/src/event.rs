@@ -97,9 +97,16 @@ macro_rules! events {
             }
         )*
 
-        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
         pub enum Event {
             $($(#[$doc])* $name($name),)*
+        }
+
+        // The derived function is `#[inline]`, so each caller would compile its own copy of about 80 KiB.
+        impl Clone for Event {
+            fn clone(&self) -> Event {
+                match self { $(Event::$name(event) => Event::$name(event.clone()),)* }
+            }
         }
 
         impl Event {

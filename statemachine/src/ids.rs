@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 pub use guest::VmId;
 
+use crate::digest::KeyPrefix;
 use crate::state::Fingerprint;
 
 macro_rules! seq_id {
@@ -21,6 +22,14 @@ macro_rules! seq_id {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, ToSchema)]
         #[serde(transparent)]
         pub struct $name(pub u64);
+
+        impl KeyPrefix for $name {
+            const WIDTH: u32 = u64::WIDTH;
+
+            fn key_prefix(&self) -> u128 {
+                self.0.key_prefix()
+            }
+        }
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -44,6 +53,14 @@ macro_rules! uuid_id {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, ToSchema)]
         #[serde(transparent)]
         pub struct $name(pub Uuid);
+
+        impl KeyPrefix for $name {
+            const WIDTH: u32 = Uuid::WIDTH;
+
+            fn key_prefix(&self) -> u128 {
+                self.0.key_prefix()
+            }
+        }
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

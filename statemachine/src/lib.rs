@@ -40,6 +40,7 @@
 pub mod backup;
 pub mod batch;
 pub mod codec;
+mod collect;
 pub mod command;
 pub mod decide;
 pub mod digest;

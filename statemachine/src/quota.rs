@@ -1,10 +1,11 @@
 //! Quotas of projects, and the usage that counts toward them (docs/adr/0041-a-quota-limits-what-a-cluster-defines.md).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::collect::CollectMap;
 use crate::ids::{ClusterId, DiskId, VmId};
 use crate::project::{OwnedObject, ProjectId};
 use crate::state::{State, Vm, VmSpec};
@@ -129,9 +130,13 @@ pub fn usage(state: &State, clusters: impl IntoIterator<Item = ClusterId>) -> BT
 
 /// It takes one pass over the objects of the projects, or over the site's VMs and disks if one of them is built in.
 pub fn project_usage(state: &State, projects: impl IntoIterator<Item = ProjectId>) -> BTreeMap<ProjectId, QuotaUsage> {
-    let projects: std::collections::BTreeSet<_> = projects.into_iter().collect();
+    usage_of_projects(state, projects.into_iter().collect())
+}
+
+// Not generic, so that it is compiled once.
+fn usage_of_projects(state: &State, projects: BTreeSet<ProjectId>) -> BTreeMap<ProjectId, QuotaUsage> {
     let mut usage_by_project: BTreeMap<_, _> =
-        projects.iter().map(|project| (*project, QuotaUsage::default())).collect();
+        projects.iter().map(|project| (*project, QuotaUsage::default())).collect_map();
     if usage_by_project.is_empty() {
         return usage_by_project;
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::collect::CollectMap;
 use crate::ids::VmId;
 use crate::state::{Desired, DeviceReport, HotplugBlocker, State, Topology, Vm, VmSpec};
 use crate::storage::{JobStep, Source};
@@ -44,7 +45,7 @@ pub fn pending_reasons(state: &State, id: VmId, vm: &Vm) -> BTreeMap<String, Str
         .into_iter()
         .filter_map(reason)
         .chain(usb_reason)
-        .collect()
+        .collect_map()
 }
 
 /// The totals to book once the host has seen the size `reported` with no resize in flight, if the booking must change.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use statemachine::digest::{DigestMap, MapValue};
+use statemachine::digest::{DigestMap, MapKey, MapValue};
 use statemachine::state::{GuestDocument, GuestSecret};
 use statemachine::{Fold, Seq, State, VmId};
 use utoipa::{IntoParams, ToSchema};
@@ -125,7 +125,7 @@ fn diff_entities<K, V>(
     map: impl Fn(&State) -> &DigestMap<K, V>,
     view: impl Fn(&State, K, &V) -> (String, Value),
 ) where
-    K: Ord + Copy + Serialize + std::fmt::Display,
+    K: MapKey + Copy + std::fmt::Display,
     V: MapValue,
 {
     let keys: BTreeSet<K> = map(before).iter().chain(map(after).iter()).map(|(id, _)| *id).collect();

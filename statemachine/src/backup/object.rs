@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 use super::coverage::is_plausible;
 use super::{BackupPhase, BackupSchedule, BackupTaskOption, MINUTE_MS};
 use crate::command::{SavedDisk, SavedObject};
+use crate::digest::KeyPrefix;
 use crate::ids::{DiskId, Seq, TemplateId};
 use crate::project::OwnedObject;
 use crate::reasons;
@@ -25,6 +26,8 @@ pub enum BackupObject {
     Disk(DiskId),
     Template(TemplateId),
 }
+
+impl KeyPrefix for BackupObject {}
 
 /// The backups of one object in one repository. The entry outlives the storage domain of a disk, and is then the only
 /// record of an unattached disk that was lost.

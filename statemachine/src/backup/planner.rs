@@ -7,6 +7,7 @@ use super::{
     BackupGroup, BackupObject, BackupObjectIndex, BackupPhase, BackupSchedule, BackupTask, BackupTiming, BackupWork,
     MINUTE_MS, Maintenance, RETRY_DELAY_MINUTES, Repository, VerifyScope, checkpoint_name,
 };
+use crate::collect::CollectMap;
 use crate::command::{BackupCommand, Command, StandbyCommand, StorageCommand};
 use crate::ids::{Seq, VmId};
 use crate::state::{AdministrativeState, State};
@@ -222,7 +223,7 @@ fn scheduled_object_backup(
     last_daily_ms: &dyn Fn(&BackupSchedule) -> Option<u64>,
 ) -> Option<BackupCommand> {
     let schedules = state.backup_schedules.iter().filter(|(_, it)| it.all && it.repository == repository);
-    let daily_ms: BTreeMap<&String, Option<u64>> = schedules.map(|(name, it)| (name, last_daily_ms(it))).collect();
+    let daily_ms: BTreeMap<&String, Option<u64>> = schedules.map(|(name, it)| (name, last_daily_ms(it))).collect_map();
     let is_scheduled = |work: &BackupWork| matches!(work, BackupWork::ObjectBackup { schedule: Some(_), .. });
     if daily_ms.is_empty() || state.tasks_in(repository).any(|(_, task)| is_scheduled(&task.work)) {
         return None;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Context, Decided, validate};
+use crate::collect::CollectMap;
 use crate::command::{AffinityGroupChange, VmSchedulingChange};
 use crate::event::{AffinityGroupDefined, AffinityGroupRemoved, HostLabelsChanged, VmSchedulingChanged};
 use crate::ids::{AffinityGroupId, ClusterId, HostId, VmId};
@@ -164,7 +165,7 @@ fn find_conflict(state: &State, groups: &[&AffinityGroup]) -> Option<String> {
         }
     }
     let host_rules: BTreeMap<Vec<usize>, VmId> =
-        host_rules.into_iter().map(|(vm, rule_groups)| (rule_groups, vm)).collect();
+        host_rules.into_iter().map(|(vm, rule_groups)| (rule_groups, vm)).collect_map();
     for (rule_groups, vm) in host_rules {
         let rule_groups: Vec<&AffinityGroup> = rule_groups.into_iter().map(|index| groups[index]).collect();
         let is_allowed = |host| rule_groups.iter().all(|group| group.has_host(host) == group.with_hosts.is_together());

@@ -92,7 +92,12 @@ impl Decided {
     }
 
     fn one(event: impl Into<Event>) -> Decided {
-        Decided { events: vec![event.into()], created: None }
+        // Not generic, so that it is compiled once.
+        #[inline(never)]
+        fn inner(event: Event) -> Decided {
+            Decided { events: vec![event], created: None }
+        }
+        inner(event.into())
     }
 
     fn many(events: Vec<Event>) -> Decided {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use crate::collect::CollectMap;
 use crate::ids::HostId;
 use crate::state::{FenceDevice, State};
 
@@ -40,7 +41,7 @@ pub(crate) struct Target<'a> {
 impl<'a> Target<'a> {
     pub(crate) fn of(device: &'a FenceDevice) -> Target<'a> {
         let options = device.options.iter().map(|(key, value)| (canonical_name(key), value.as_str()));
-        let mut selectors: BTreeMap<String, &str> = options.collect();
+        let mut selectors: BTreeMap<String, &str> = options.collect_map();
         let separator = selectors.get("plug_separator").copied().filter(|it| !it.is_empty()).unwrap_or(",");
         let plugs = selectors.remove("plug").into_iter().flat_map(|list| list.split(separator));
         // Agents that read a plug as a number take 04 for 4.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::IpProtocol;
+use crate::digest::KeyPrefix;
 use crate::ids::{HostId, Seq, VmId};
 use crate::reasons;
 use crate::state::State;
@@ -20,6 +21,8 @@ pub struct HostPort {
     pub protocol: IpProtocol,
     pub port: u16,
 }
+
+impl KeyPrefix for HostPort {}
 
 impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

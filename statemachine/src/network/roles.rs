@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::digest::KeyPrefix;
 use crate::ids::HostId;
 use crate::state::State;
 
@@ -21,6 +22,8 @@ pub enum NetworkRole {
     /// A host without an address in this subnet gets no guests.
     Storage,
 }
+
+impl KeyPrefix for NetworkRole {}
 
 impl NetworkRole {
     pub const ALL: [NetworkRole; 3] = [NetworkRole::Migration, NetworkRole::Display, NetworkRole::Storage];

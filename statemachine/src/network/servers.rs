@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
-
 use crate::backup::{Repository, RepositoryLocation, RepositorySettings};
-use crate::digest::{Digest, DigestMap, MapValue};
+use crate::digest::{Digest, DigestMap, MapKey, MapValue};
 use crate::state::{Directory, DirectoryProtocol, FenceDevice, VmImportRecord, Webhook};
 use crate::storage::{Domain, DomainPlace, ImageSource, Iscsi, RegisteredLun};
 
@@ -31,7 +29,7 @@ trait HasServers {
     fn servers(&self) -> Vec<Server<'_>>;
 }
 
-impl<K: Ord + Clone + Serialize, V: MapValue + HasServers> ServerMap for DigestMap<K, V> {
+impl<K: MapKey, V: MapValue + HasServers> ServerMap for DigestMap<K, V> {
     fn digest(&self) -> Digest {
         DigestMap::digest(self)
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::OwnedObject;
+use crate::collect::CollectMap;
 use crate::event::Event;
 use crate::ids::{ProjectId, Seq, VmId};
 use crate::state::State;
@@ -77,7 +78,7 @@ impl State {
             Event::OwnerChanged(e) => Some((&e.object, e.to.or(e.from))),
             _ => None,
         });
-        let changed_owners: BTreeMap<_, _> = changes.collect();
+        let changed_owners: BTreeMap<_, _> = changes.collect_map();
         let project_of = |event: &Event| match event {
             Event::ProjectDefined(e) => Some(e.project),
             Event::OwnerChanged(e) => e.to.or(e.from),

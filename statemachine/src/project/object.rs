@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::backup::BackupSchedule;
+use crate::digest::KeyPrefix;
 use crate::ids::{DiskId, JobId, ProjectId, Seq, VmId};
 use crate::rejection::EntityKind;
 use crate::state::{NetworkKey, PoolKey, Scope, State, TemplateKey, Vm};
@@ -27,6 +28,17 @@ pub enum OwnedObject {
     BackupSchedule(String),
     Job(JobId),
     BackupTask(Seq),
+}
+
+impl KeyPrefix for OwnedObject {
+    fn key_prefix(&self) -> u128 {
+        // VMs and disks are the first two variants, and most of a large site's objects.
+        match self {
+            OwnedObject::Vm(id) => id.key_prefix() >> 2,
+            OwnedObject::Disk(id) => (1 << 126) | (id.key_prefix() >> 2),
+            _ => u128::MAX,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

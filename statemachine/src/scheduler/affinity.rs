@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::collect::CollectMap;
 use crate::ids::{AffinityGroupId, HostId, VmId};
 use crate::reasons;
 use crate::scheduler::reservation::Resources;
@@ -187,7 +188,7 @@ fn same_failure_domain(
 ) -> Option<BTreeMap<HostId, GroupMembers>> {
     let domain = |host: &HostId| state.hosts.get(host).map(|host| &*host.failure_domain).filter(|it| !it.is_empty());
     let domains: BTreeMap<&str, GroupMembers> =
-        hosts.iter().filter_map(|(host, members)| Some((domain(host)?, *members))).collect();
+        hosts.iter().filter_map(|(host, members)| Some((domain(host)?, *members))).collect_map();
     if domains.is_empty() {
         return None;
     }

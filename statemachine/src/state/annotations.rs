@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::digest::KeyPrefix;
 use crate::ids::{DiskId, VmId};
 
 /// Values by key.
@@ -18,3 +19,5 @@ pub enum AnnotatedObject {
     Vm(VmId),
     Disk(DiskId),
 }
+
+impl KeyPrefix for AnnotatedObject {}

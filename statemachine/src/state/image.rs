@@ -99,12 +99,8 @@ macro_rules! maps {
             pub fn entries(&self) -> impl Iterator<Item = StateEntry> + '_ {
                 let State { site, $($field,)* remembered_order: _, open_volumes: _, permit_index: _ } = self;
                 let entries = site.iter().map(|site| StateEntry::Site(Box::new(site.clone())));
-                // Boxed, because a chain of so many iterators exceeds the compiler's recursion limit.
-                let maps: Vec<Box<dyn Iterator<Item = StateEntry> + Send + '_>> = vec![$({
-                    let entry = |(key, value): (&$key, &$value)| StateEntry::$variant(key.clone(), value.clone());
-                    Box::new($field.iter().map(entry))
-                },)*];
-                entries.chain(maps.into_iter().flatten())
+                let maps = [$($field.iter_cloned(StateEntry::$variant),)*];
+                entries.chain(Vec::from(maps).into_iter().flatten())
             }
 
             /// Restores one of [`Self::entries`].
@@ -120,6 +116,11 @@ macro_rules! maps {
                 {
                     self.permit_index.insert(permit.host, *vm);
                 }
+                self.insert_entry(entry);
+            }
+
+            // Separate, because a call before this `match` would need a drop flag for each key and value.
+            fn insert_entry(&mut self, entry: StateEntry) {
                 match entry {
                     StateEntry::Site(site) => self.site = Some(*site),
                     $(StateEntry::$variant(key, value) => self.$field.insert(key, value),)*

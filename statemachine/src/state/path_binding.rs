@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{GuestStatus, State, Vm, VmSpec, Volume};
+use crate::collect::CollectMap;
 use crate::ids::{DiskId, HostId, VmId};
 use crate::storage::direct_lun_wwid;
 
@@ -187,7 +188,7 @@ impl State {
             return PathBindings::new();
         };
         let paths = self.specs_of(&id, vm).flat_map(bound_volumes).map(|volume| volume.place());
-        paths.map(|path| (path, PathBinding { host: vm.last_host(), identity: None })).collect()
+        paths.map(|path| (path, PathBinding { host: vm.last_host(), identity: None })).collect_map()
     }
 
     /// The volumes that are bound to `host`, and that it reports without a start, because only the record is left after

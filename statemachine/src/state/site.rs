@@ -11,6 +11,7 @@ use utoipa::{PartialSchema, ToSchema};
 
 use crate::codec;
 use crate::command::Actor;
+use crate::digest::KeyPrefix;
 use crate::ids::{AffinityGroupId, ClusterId, DataCenterId, HostId, Seq, SiteId};
 use crate::rejection::TokenFault;
 
@@ -225,6 +226,12 @@ pub enum TokenStatus {
 /// An idempotency key within its scope, the actor who chose it: blake3 of both, so that a comparison follows no pointer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RememberedKey([u8; 32]);
+
+impl KeyPrefix for RememberedKey {
+    fn key_prefix(&self) -> u128 {
+        self.0.as_slice().key_prefix()
+    }
+}
 
 /// The order of the bytes. The first eight almost always decide it, without a call of `memcmp`.
 impl Ord for RememberedKey {

@@ -11,6 +11,8 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{Permission, Sealed, State, TokenPurpose};
+use crate::collect::CollectMap;
+use crate::digest::KeyPrefix;
 use crate::ids::{ClusterId, DataCenterId, DomainId, VmId};
 use crate::names;
 use crate::project::{OwnedObject, Project, ProjectId};
@@ -21,6 +23,12 @@ use crate::reasons;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct Account(String);
+
+impl KeyPrefix for Account {
+    fn key_prefix(&self) -> u128 {
+        self.0.key_prefix()
+    }
+}
 
 impl Account {
     /// The directory name of local users and groups, which the site stores itself.
@@ -144,6 +152,8 @@ pub enum Principal {
     Group(Account),
 }
 
+impl KeyPrefix for Principal {}
+
 impl Principal {
     pub fn account(&self) -> &Account {
         match self {
@@ -173,6 +183,8 @@ pub enum Scope {
     /// All objects of a project that is not built in. Level 13.
     Project(ProjectId),
 }
+
+impl KeyPrefix for Scope {}
 
 /// Identifies a network in a [`Scope`]. Networks have no id and cannot be renamed, so this is a hash of the name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -337,7 +349,7 @@ impl Roles {
         // On any other scope, both inherit their role from one of these.
         let scopes = self.0.keys().chain(limit.0.keys());
         let lower_role = |scope: &Scope| Some((*scope, self.on(state, *scope).min(limit.on(state, *scope))?));
-        Roles(scopes.filter_map(lower_role).collect())
+        Roles(scopes.filter_map(lower_role).collect_map())
     }
 
     /// Such a user may add the NICs of that network to security groups.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::usage::Usage;
 use super::{Allocation, DiskId, EndedJob, Job, JobKind};
+use crate::collect::CollectMap;
 use crate::reasons;
 use crate::state::State;
 
@@ -41,6 +42,6 @@ impl State {
         let usage = Usage::of(self);
         let unmerged_disks =
             usage.merges().filter_map(|(disk, ..)| self.disks.get(&disk)).map(|disk| disk.name.as_str());
-        unmerged_disks.filter_map(|name| Some((name, last_errors.get(name).copied().flatten()?))).collect()
+        unmerged_disks.filter_map(|name| Some((name, last_errors.get(name).copied().flatten()?))).collect_map()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{DiskId, DomainId, Snapshot};
+use crate::collect::CollectMap;
 use crate::state::State;
 
 impl State {
@@ -13,7 +14,7 @@ impl State {
             .volumes
             .values()
             .filter(|volume| self.disks.get(&volume.disk).is_some_and(|disk| disk.domain != volume.domain));
-        let mut disks: BTreeMap<_, _> = on_other_domain.map(|volume| (volume.disk, BTreeSet::new())).collect();
+        let mut disks: BTreeMap<_, _> = on_other_domain.map(|volume| (volume.disk, BTreeSet::new())).collect_map();
         let tops: Vec<_> = disks.keys().filter_map(|disk| self.disks.get(disk)?.top).collect();
         for head in tops.into_iter().chain(self.snapshots.values().flat_map(Snapshot::all_volumes)) {
             if let Some(domains) = self.volumes.get(&head).and_then(|volume| disks.get_mut(&volume.disk)) {

@@ -3,10 +3,9 @@
 use std::cell::RefCell;
 use std::ops::Deref;
 
-use serde::Serialize;
 use serde_json::Value;
 use statemachine::command::{Actor, ReportId};
-use statemachine::digest::{DigestMap, MapValue};
+use statemachine::digest::{DigestMap, MapKey, MapValue};
 use statemachine::ids::{DiskId, DomainId, SnapshotId, TemplateId};
 use statemachine::state::{Host, Permit, Scope, Vm};
 use statemachine::storage::{Domain, StoredDisk};
@@ -78,7 +77,7 @@ impl<'a> Draw<'a> {
         self.tenant.filter(|_| !self.one_in(5))
     }
 
-    pub(crate) fn key<K: Ord + Clone + Serialize, V: MapValue>(&self, map: &'a DigestMap<K, V>) -> Option<&'a K> {
+    pub(crate) fn key<K: MapKey, V: MapValue>(&self, map: &'a DigestMap<K, V>) -> Option<&'a K> {
         self.pick(map.iter().map(|(key, _)| key))
     }
 

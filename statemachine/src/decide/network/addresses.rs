@@ -10,6 +10,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use super::{further_addresses, inbound, macs, profiles, state_error, topology};
+use crate::collect::CollectMap;
 use crate::command::{Actor, Command, StorageCommand, TrafficCommand};
 use crate::decide::{Context, validate};
 use crate::event::{AddressAssigned, AddressReleased, Event};
@@ -146,7 +147,7 @@ fn choose_address(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Reject
     };
     let is_withheld = |range: &Ipv4Net| network.subnet.contains(range) && !SiteMutant::FurtherAddressAssigned.is_on();
     let further_ranges: BTreeMap<Ipv4Net, VmId> =
-        state.further_addresses_on(name).filter(|(it, _)| is_withheld(it)).collect();
+        state.further_addresses_on(name).filter(|(it, _)| is_withheld(it)).collect_map();
     let further_range_holder = |ip: Ipv4Addr| {
         let mut ranges = std::iter::successors(Some(Ipv4Net::from(ip)), Ipv4Net::supernet);
         ranges.find_map(|range| further_ranges.get(&range))

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 
+use crate::collect::CollectMap;
 use crate::decide::network::groups::rule_events;
 use crate::event::{AddressSetDefined, Event};
 use crate::network::{AddressSet, FilterRule};
@@ -12,7 +13,7 @@ use crate::state::State;
 
 pub(super) fn rules_and_sets(state: &State, newest: &State) -> Vec<Event> {
     let mut groups: BTreeMap<&String, BTreeSet<FilterRule>> =
-        state.security_groups.iter().map(|(name, _)| (name, limited_rules(state, newest, name))).collect();
+        state.security_groups.iter().map(|(name, _)| (name, limited_rules(state, newest, name))).collect_map();
     let deny_rules = groups.values().flatten().filter(|rule| rule.is_deny());
     let denied_sets: BTreeSet<String> = deny_rules.filter_map(|rule| rule.address_set.clone()).collect();
     let mut events: Vec<Event> = Vec::new();

@@ -34,7 +34,12 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn emit(&mut self, event: impl Into<Event>) {
-        let event = event.into();
+        self.emit_event(event.into());
+    }
+
+    // Not generic, so that it is compiled once.
+    #[inline(never)]
+    fn emit_event(&mut self, event: Event) {
         evolve(&mut self.state, &event, At { seq: self.base.seq, at_ms: self.base.stamp.at_ms });
         self.decided.events.push(event);
     }
@@ -100,10 +105,14 @@ pub(super) fn state_error(noun: EntityKind, name: &str, why: impl Into<String>) 
 
 /// Validates and normalizes a name. The rules for VM names apply, and the name must not parse as an id.
 pub(super) fn new_name(noun: EntityKind, input: &str, is_taken: impl Fn(&str) -> bool) -> RuleResult<String> {
+    let name = valid_name(noun, input)?;
+    if is_taken(&name) { Err(Rejection::NameTaken { noun, name }) } else { Ok(name) }
+}
+
+fn valid_name(noun: EntityKind, input: &str) -> RuleResult<String> {
     let field = format!("{} name", noun.label());
     match names::vm(input).map_err(|why| validate::invalid(&field, why))? {
         name if name.parse::<Uuid>().is_ok() => Err(validate::invalid(&field, reasons::NAME_LIKE_ID)),
-        name if is_taken(&name) => Err(Rejection::NameTaken { noun, name }),
         name => Ok(name),
     }
 }

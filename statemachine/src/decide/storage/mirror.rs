@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::draft::{Draft, state_error};
 use super::job::{self, JobRequest};
 use super::{RuleResult, attempt, outcome};
+use crate::collect::CollectMap;
 use crate::command::{Command, StorageCommand};
 use crate::decide::context::wrong_state;
 use crate::decide::{Context, migration};
@@ -87,7 +88,7 @@ pub(in crate::decide) fn switch(context: &Context<'_>, vm: VmId) -> RuleResult<V
                 outcome::set_top(draft, *disk, top)?;
             }
         }
-        outcome::replace_in_snapshots(draft, &copies.iter().map(|copy| (copy.from, copy.to)).collect());
+        outcome::replace_in_snapshots(draft, &copies.iter().map(|copy| (copy.from, copy.to)).collect_map());
         job::end(draft, id, None);
         Ok(())
     });

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::draft::Draft;
 use super::{RuleResult, attempt, generation, job, pool};
+use crate::collect::CollectMap;
 use crate::decide::validate;
 use crate::event::{
     AttemptEnded, DiskDefined, JobAdvanced, JobProgressed, PoolMemberChanged, SnapshotDefined, SnapshotRemoved,
@@ -116,13 +117,16 @@ impl CompletedAttempt<'_> {
                 }
             }
             (JobStep::Fetch { base, copy }, _) => {
-                let by = tasks.iter().filter_map(Task::made).map(|made| (*base, made)).collect();
+                let by = tasks.iter().filter_map(Task::made).map(|made| (*base, made)).collect_map();
                 return Ok(vec![JobStep::Replace { disk: copy.disk, by }]);
             }
             (JobStep::Move { disk, .. }, _) => {
                 let copy_pair =
                     |task: &Task| if let Task::CopyLayer { from, to } = task { Some((*from, *to)) } else { None };
-                return Ok(vec![JobStep::Replace { disk: *disk, by: tasks.iter().filter_map(copy_pair).collect() }]);
+                return Ok(vec![JobStep::Replace {
+                    disk: *disk,
+                    by: tasks.iter().filter_map(copy_pair).collect_map(),
+                }]);
             }
             (JobStep::Merge { disk, .. }, Some(Task::Commit { child, parent })) => {
                 let bytes = draft.volume(*child)?.bytes;
@@ -291,8 +295,11 @@ fn replace(draft: &mut Draft<'_>, disk: DiskId, replacements: &BTreeMap<VolumeId
 pub(super) fn replace_in_snapshots(draft: &mut Draft<'_>, replacements: &BTreeMap<VolumeId, VolumeId>) {
     // A moved overlay gets its own copies of another disk's volumes. The snapshots of that disk keep the originals.
     let disk_of = |id: &VolumeId| draft.state.volumes.get(id).map(|volume| volume.disk);
-    let replacements: BTreeMap<_, _> =
-        replacements.iter().filter(|(old, new)| disk_of(old) == disk_of(new)).map(|(old, new)| (*old, *new)).collect();
+    let replacements: BTreeMap<_, _> = replacements
+        .iter()
+        .filter(|(old, new)| disk_of(old) == disk_of(new))
+        .map(|(old, new)| (*old, *new))
+        .collect_map();
     let snapshots = draft.base.state.snapshots.iter();
     for ((vm, snapshot), stored_snapshot) in
         snapshots.filter(|(_, it)| it.all_volumes().any(|id| replacements.contains_key(&id)))

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::repository;
+use crate::collect::CollectMap;
 use crate::command::{RestoreOrder, RestoreTarget, SavedDisk, VmMetadataChange};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::draft::{Draft, state_error};
@@ -56,7 +57,7 @@ fn devices_of(spec: &VmSpec) -> BTreeMap<String, DiskId> {
     let disks = spec.disks.iter().map(|disk| (disk.id.as_str(), &disk.path));
     let device_paths = disks.chain(spec.uefi_variables.iter().map(|path| (attach::VARIABLES, path)));
     let device_disks = device_paths.filter_map(|(device, path)| Some((device.to_owned(), DiskId::of_path(path)?)));
-    device_disks.filter(|(_, disk)| own_disks_of(spec).any(|own_disk| own_disk == *disk)).collect()
+    device_disks.filter(|(_, disk)| own_disks_of(spec).any(|own_disk| own_disk == *disk)).collect_map()
 }
 
 /// A restored volume is raw, which the worker writes fastest. On LUNs and under encryption, only qcow2 can leave out
@@ -109,7 +110,7 @@ fn new_vm(
         validate::vm_name(draft.base, name)?,
         domain::choose_for(draft, domain, Some(draft.base.cluster_or_default(cluster)?))?,
     );
-    let devices: BTreeMap<_, _> = devices_of(&spec).into_iter().map(|(device, disk)| (disk, device)).collect();
+    let devices: BTreeMap<_, _> = devices_of(&spec).into_iter().map(|(device, disk)| (disk, device)).collect_map();
     let is_copy = matches!(order.target, RestoreTarget::NewVm { is_copy: true, .. });
     let derivation = if is_copy { Derivation::Clone } else { Derivation::Restore };
     let mut volumes = Vec::new();
