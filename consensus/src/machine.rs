@@ -19,6 +19,10 @@ use statemachine::codec;
 use statemachine::ids::BootId;
 use thiserror::Error;
 
+const UUID_TEXT_BYTES: usize = 36;
+const PLACEHOLDER_BOARD_UUID: &str = "03000200-0400-0500-0006-000700080009";
+const NET_ADDR_PERM: &str = "0";
+
 /// The file name in the identity directory.
 const RECORD_FILE: &str = "machine";
 /// The directory of the Raft store in a state directory.
@@ -74,7 +78,7 @@ impl Hardware {
         // Bridges, taps and bonds have no device, and a random MAC address does not identify the machine.
         let physical_links = links.filter(|link| link.join("device").exists());
         let permanent_mac_links =
-            physical_links.filter(|link| read(link.join("addr_assign_type")).as_deref() == Some("0"));
+            physical_links.filter(|link| read(link.join("addr_assign_type")).as_deref() == Some(NET_ADDR_PERM));
         Hardware { board, cards: permanent_mac_links.filter_map(|link| read(link.join("address"))).collect() }
     }
 
@@ -95,7 +99,7 @@ impl Hardware {
 /// Some vendors give all their boards the same UUID.
 fn is_unique_uuid(board: &str) -> bool {
     let digits: BTreeSet<char> = board.chars().filter(char::is_ascii_hexdigit).collect();
-    board.len() == 36 && digits.len() > 2 && board != "03000200-0400-0500-0006-000700080009"
+    board.len() == UUID_TEXT_BYTES && digits.len() > 2 && board != PLACEHOLDER_BOARD_UUID
 }
 
 /// Fails if the state directory comes from another machine; otherwise records this machine. `name` is for the error

@@ -35,6 +35,9 @@ use x509_parser::extensions::GeneralName;
 pub use identity::{Clients, Identity};
 pub use validity::{Validity, WrongTime};
 
+const SERIAL_HASH_BITS: u8 = 0x3f;
+const SERIAL_POSITIVE_PREFIX: u8 = 0x40;
+
 /// Twenty years. Renewed at two thirds with the same key, by which hosts and tokens identify the CA.
 pub const CA_LIFETIME_MS: u64 = 20 * 365 * DAY_MS;
 /// One year, renewed at two thirds.
@@ -330,7 +333,7 @@ fn serial_of(public_key: &[u8], host: HostId, now_ms: u64) -> [u8; 16] {
     let mut serial = [0; 16];
     serial.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
     // RFC 5280: positive, at most 20 octets. The first byte is 0x40..0x7f, so it is never zero either.
-    serial[0] = serial[0] & 0x3f | 0x40;
+    serial[0] = serial[0] & SERIAL_HASH_BITS | SERIAL_POSITIVE_PREFIX;
     serial
 }
 

@@ -28,6 +28,9 @@ use crate::rows::*;
 use crate::table::{ConflictAction, Row, put};
 use crate::tally::{DAY_MS, HOUR_MS};
 
+const MAX_CONNECTIONS: u32 = 4;
+const MIGRATION_RETRIES: u32 = 3;
+
 /// The schema migrations. Never change a released one: databases store its checksum.
 const MIGRATIONS: [(i64, &str, &str); 9] = [
     (1, "history", include_str!("../migrations/0001_history.sql")),
@@ -99,7 +102,7 @@ impl Database {
         let mode = if may_create { "rwc" } else { "rw" };
         let address = file.map_or(url.to_owned(), |file| format!("sqlite:{file}?mode={mode}"));
         let is_file = file.is_some();
-        let options = AnyPoolOptions::new().max_connections(4).after_connect(move |connection, _| {
+        let options = AnyPoolOptions::new().max_connections(MAX_CONNECTIONS).after_connect(move |connection, _| {
             Box::pin(async move {
                 if is_file {
                     // With WAL, readers and the writer do not block each other. Writers wait for the lock.
@@ -469,7 +472,7 @@ async fn migrate(pool: &AnyPool, is_sqlite: bool) -> anyhow::Result<()> {
     });
     let migrator = Migrator::with_migrations(steps.into());
     let mut result = migrator.run(pool).await;
-    for _ in 0..3 {
+    for _ in 0..MIGRATION_RETRIES {
         if result.is_ok() {
             break;
         }

@@ -7,6 +7,8 @@ use clap::{CommandFactory, Parser, Subcommand};
 use hostd_node::config::{Config, DEFAULT_PATH};
 use hostd_node::journal;
 
+const EXIT_INVALID_CONFIG: u8 = 2;
+
 /// A commit makes a few hundred allocations across HTTP, TLS, QUIC and the log. With glibc's allocator they took a
 /// third of the CPU time.
 #[cfg(feature = "jemalloc")]
@@ -87,7 +89,7 @@ fn main() -> ExitCode {
         Ok(config) => config,
         Err(error) => {
             eprintln!("hostd: {error}");
-            return ExitCode::from(2);
+            return ExitCode::from(EXIT_INVALID_CONFIG);
         }
     };
     if arguments.check {
@@ -103,7 +105,7 @@ fn main() -> ExitCode {
     }
     if let Err(error) = journal::start(&config.log) {
         eprintln!("hostd: {}: log.level is invalid: {error}", arguments.config.display());
-        return ExitCode::from(2);
+        return ExitCode::from(EXIT_INVALID_CONFIG);
     }
     if let Some(why) = misspelled {
         tracing::error!("{why}; the default level is info until then");
@@ -155,7 +157,7 @@ fn check(path: &Path, config: &Config) -> ExitCode {
     };
     if let Some(why) = invalid {
         eprintln!("hostd: {why}");
-        return ExitCode::from(2);
+        return ExitCode::from(EXIT_INVALID_CONFIG);
     }
     println!("{} is valid", path.display());
     if config.address.ip().is_loopback() {

@@ -4,6 +4,10 @@ import { call } from "./api.ts";
 import type { Bytes } from "./transfer/bytes.ts";
 import { spoolBlob } from "./transfer/spool.ts";
 
+const VARINT_U16_TAG = 251;
+const VARINT_U32_TAG = 252;
+const VARINT_U64_TAG = 253;
+
 /** The record format of `statemachine/src/codec.rs`, which stored data depends on. */
 export const HEADER_BYTES = 12;
 export const LENGTH_OFFSET = 4;
@@ -11,9 +15,9 @@ export const LENGTH_OFFSET = 4;
 /** Reads a bincode varint: one byte up to 250, or a marker followed by 2, 4 or 8 bytes. */
 export function varintAt(view: DataView, offset: number): number {
   const first = view.getUint8(offset);
-  if (first === 251) return view.getUint16(offset + 1, true);
-  if (first === 252) return view.getUint32(offset + 1, true);
-  return first === 253 ? Number(view.getBigUint64(offset + 1, true)) : first;
+  if (first === VARINT_U16_TAG) return view.getUint16(offset + 1, true);
+  if (first === VARINT_U32_TAG) return view.getUint32(offset + 1, true);
+  return first === VARINT_U64_TAG ? Number(view.getBigUint64(offset + 1, true)) : first;
 }
 
 /** Returns the seq of the last batch in a page of `GET /v1/log`. A batch begins with the seq of its predecessor. */

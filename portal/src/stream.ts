@@ -31,6 +31,7 @@ export interface StreamState {
 const IDLE_TIMEOUT_MS = 8_000;
 const STALE_AFTER_MS = 5_000;
 const RETRY_MAX_MS = 8_000;
+const RETRY_BASE_MS = 250;
 /** The minimum interval between renders, regardless of the update rate. */
 const RENDER_INTERVAL_MS = 100;
 
@@ -95,7 +96,7 @@ async function reconnectLoop(signal: AbortSignal): Promise<void> {
     staleTimer ??= setTimeout(markStale, STALE_AFTER_MS);
     if (streamState.value.heard !== previousMessageAt) attempts = 0;
     // Add jitter so that clients do not all reconnect at once when a host recovers.
-    await sleep(Math.min(RETRY_MAX_MS, 250 * 2 ** attempts) * (0.5 + Math.random() / 2), signal);
+    await sleep(Math.min(RETRY_MAX_MS, RETRY_BASE_MS * 2 ** attempts) * (0.5 + Math.random() / 2), signal);
   }
 }
 

@@ -19,6 +19,10 @@ pub const MAGIC: [u8; 2] = *b"Qr";
 pub const RECORD_VERSION: u8 = 1;
 /// Bytes before the payload.
 pub const HEADER_LEN: usize = 12;
+const VERSION_OFFSET: usize = 2;
+const KIND_OFFSET: usize = 3;
+const LENGTH_OFFSET: usize = 4;
+const CHECKSUM_OFFSET: usize = 8;
 /// The largest payload of any record: 16 MiB. Bulk data is transferred outside records.
 pub const MAX_PAYLOAD: usize = 16 << 20;
 
@@ -106,7 +110,7 @@ pub fn seal(kind: RecordKind, payload: &[u8]) -> Vec<u8> {
     record.push(RECORD_VERSION);
     record.push(kind as u8);
     record.extend_from_slice(&(payload.len() as u32).to_le_bytes());
-    record.extend_from_slice(&checksum(&record[2..8], payload).to_le_bytes());
+    record.extend_from_slice(&checksum(&record[VERSION_OFFSET..CHECKSUM_OFFSET], payload).to_le_bytes());
     record.extend_from_slice(payload);
     record
 }
@@ -121,16 +125,16 @@ pub fn open_prefix(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<(&[u8
     let Some(header) = bytes.get(..HEADER_LEN) else {
         return Err(CodecError::Truncated { have: bytes.len(), need: HEADER_LEN });
     };
-    if header[..2] != MAGIC {
+    if header[..VERSION_OFFSET] != MAGIC {
         return Err(CodecError::BadMagic);
     }
-    if header[2] != RECORD_VERSION {
-        return Err(CodecError::UnknownVersion(header[2]));
+    if header[VERSION_OFFSET] != RECORD_VERSION {
+        return Err(CodecError::UnknownVersion(header[VERSION_OFFSET]));
     }
-    if header[3] != kind as u8 {
-        return Err(CodecError::WrongKind { expected: kind as u8, found: header[3] });
+    if header[KIND_OFFSET] != kind as u8 {
+        return Err(CodecError::WrongKind { expected: kind as u8, found: header[KIND_OFFSET] });
     }
-    let len = u32::from_le_bytes([header[4], header[5], header[6], header[7]]) as usize;
+    let len = u32::from_le_bytes(std::array::from_fn(|index| header[LENGTH_OFFSET + index])) as usize;
     if len > limit.min(MAX_PAYLOAD) {
         return Err(CodecError::TooLong { len, limit: limit.min(MAX_PAYLOAD) });
     }
@@ -138,8 +142,8 @@ pub fn open_prefix(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<(&[u8
     let Some(payload) = bytes.get(HEADER_LEN..record_len) else {
         return Err(CodecError::Truncated { have: bytes.len(), need: record_len });
     };
-    let stored_checksum = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
-    if stored_checksum != checksum(&header[2..8], payload) {
+    let stored_checksum = u32::from_le_bytes(std::array::from_fn(|index| header[CHECKSUM_OFFSET + index]));
+    if stored_checksum != checksum(&header[VERSION_OFFSET..CHECKSUM_OFFSET], payload) {
         return Err(CodecError::BadChecksum);
     }
     Ok((payload, record_len))

@@ -15,6 +15,8 @@ use crate::names;
 use crate::reasons;
 use crate::state::{FirstBoot, FirstUser, GuestSecret, Interface, Nic, SealedDocument, VmSpec};
 
+const MAX_QUOTED_CHARS: usize = 64;
+
 const _: () = assert!(FirstBoot::MAX_KEYS == Seed::MAX_SSH_KEYS && FirstBoot::MAX_KEY_BYTES == Seed::MAX_SSH_KEY);
 
 /// Why a seed cannot be built from the settings.
@@ -301,5 +303,9 @@ fn parse_all<T: std::str::FromStr>(
 }
 
 fn parse<T: std::str::FromStr>(what: &'static str, text: &str, example: &'static str) -> Result<T, FirstBootError> {
-    text.parse().map_err(|_| FirstBootError::Malformed { what, text: text.chars().take(64).collect(), example })
+    text.parse().map_err(|_| FirstBootError::Malformed {
+        what,
+        text: text.chars().take(MAX_QUOTED_CHARS).collect(),
+        example,
+    })
 }

@@ -14,6 +14,8 @@ use crate::rejection::Rejection;
 use crate::stamp::Stamp;
 use crate::state::{Created, IdempotencyRecord, RememberedKey, State, StateEntry};
 
+const MAX_EVICTIONS_PER_BATCH: usize = 2;
+
 /// Responses to idempotent requests are cached for a day, up to this number.
 pub const REMEMBERED_MAX: usize = 10_000;
 pub const REMEMBERED_FOR_MS: u64 = 24 * 60 * 60 * 1000;
@@ -149,7 +151,7 @@ impl Fold {
             self.state.remembered_order.insert(batch.seq(), key);
         }
         // Evict at most two entries per batch, so that eviction is O(1).
-        for _ in 0..2 {
+        for _ in 0..MAX_EVICTIONS_PER_BATCH {
             let Some((seq, key)) = self.state.remembered_order.get_min().copied() else { return };
             let expired = self.state.remembered.get(&key).is_none_or(|old| old.at_ms + REMEMBERED_FOR_MS < now_ms);
             if !expired && self.state.remembered_order.len() <= REMEMBERED_MAX {

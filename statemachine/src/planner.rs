@@ -16,6 +16,10 @@ use crate::state::{
 use crate::storage::{background_tasks, disks_of};
 use crate::{upgrade, view};
 
+const POWER_RETRY_MIN_MS: u64 = 1000;
+const POWER_RETRY_MAX_MS: u64 = 60_000;
+const POWER_RETRY_MAX_DOUBLINGS: u32 = 6;
+
 /// Commands that are due when `leader` leads.
 pub fn due(state: &State, leader: HostId) -> Vec<Command> {
     let mut commands = site_commands(state, leader);
@@ -107,7 +111,9 @@ pub fn wait_ms(state: &State, command: &Command) -> u64 {
 /// A failing fence device is retried with exponential backoff.
 fn power_wait_ms(order: &PowerOrder) -> u64 {
     match order.outcome {
-        Some(PowerOutcome::Failed(_)) => (1000 << order.failed_before.min(6)).min(60_000),
+        Some(PowerOutcome::Failed(_)) => {
+            (POWER_RETRY_MIN_MS << order.failed_before.min(POWER_RETRY_MAX_DOUBLINGS)).min(POWER_RETRY_MAX_MS)
+        }
         _ => 0,
     }
 }

@@ -10,6 +10,11 @@ use vmm_control::SystemStrings;
 use crate::machine::layout::{HIGH_MEMORY_START, SMBIOS_START};
 use crate::memory::GuestMemory;
 
+const TYPE_BIOS: u8 = 0;
+const TYPE_SYSTEM: u8 = 1;
+const TYPE_CHASSIS: u8 = 3;
+const TYPE_END_OF_TABLE: u8 = 127;
+
 const ENTRY_BYTES: u64 = 24;
 /// The tables follow the entry point at the next 16-byte boundary.
 const TABLE_OFFSET: u64 = 32;
@@ -81,7 +86,7 @@ fn or_default<'a>(text: &'a str, default: &'a str) -> &'a str {
 }
 
 fn structures(board: &Board, system: &SystemStrings) -> Vec<u8> {
-    let bios = Structure::new(0, 0)
+    let bios = Structure::new(TYPE_BIOS, 0)
         .string(MANUFACTURER)
         .string(board.version)
         .data(&[0, 0xe0])
@@ -98,7 +103,7 @@ fn structures(board: &Board, system: &SystemStrings) -> Vec<u8> {
 /// `system` overrides strings only in this structure (type 1), as in QEMU.
 fn system_information(board: &Board, system: &SystemStrings) -> Vec<u8> {
     let SystemStrings { manufacturer, product, version, sku, family } = system;
-    Structure::new(1, 0x100)
+    Structure::new(TYPE_SYSTEM, 0x100)
         .string(or_default(manufacturer, MANUFACTURER))
         .string(or_default(product, board.product))
         .string(or_default(version, board.version))
@@ -113,7 +118,7 @@ fn system_information(board: &Board, system: &SystemStrings) -> Vec<u8> {
 }
 
 fn chassis(board: &Board) -> Structure {
-    Structure::new(3, 0x300)
+    Structure::new(TYPE_CHASSIS, 0x300)
         .string(MANUFACTURER)
         // "Other".
         .data(&[1])
@@ -127,7 +132,7 @@ fn chassis(board: &Board) -> Structure {
 }
 
 fn end_of_table() -> Vec<u8> {
-    Structure::new(127, 0x7f00).finish()
+    Structure::new(TYPE_END_OF_TABLE, 0x7f00).finish()
 }
 
 fn entry_point(table_bytes: u32) -> Vec<u8> {

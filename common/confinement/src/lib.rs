@@ -20,10 +20,12 @@ pub use filter::without_system_call;
 pub use program::{confine, is_privileged};
 pub use root::PrivateRoot;
 
+const LANDLOCK_CREATE_RULESET_VERSION: i32 = 1;
+
 /// Whether the kernel has Landlock and has enabled it.
 pub fn has_landlock() -> bool {
     // SAFETY: queries the ABI version; no pointer is passed.
-    unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, 0usize, 0usize, 1) >= 1 }
+    unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, 0usize, 0usize, LANDLOCK_CREATE_RULESET_VERSION) >= 1 }
 }
 
 /// Converts the result of a system call.

@@ -5,6 +5,10 @@ use utoipa::ToSchema;
 
 use crate::VmSpec;
 
+const VERSION_2_MAX_VCPUS: u32 = 254;
+const VERSION_2_MAX_DISKS: usize = 64;
+const VERSION_2_SLOTS: u8 = 71;
+
 /// The version of the virtual hardware. A machine type never changes, and a VM keeps the one that it was defined with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub enum MachineType {
@@ -95,16 +99,16 @@ impl MachineType {
 
     pub fn max_vcpus(self) -> u32 {
         // APIC IDs have 8 bits, and 255 is the broadcast ID.
-        if self.is_version_2() { 254 } else { VmSpec::MAX_VCPUS }
+        if self.is_version_2() { VERSION_2_MAX_VCPUS } else { VmSpec::MAX_VCPUS }
     }
 
     pub fn max_disks(self) -> usize {
-        if self.is_version_2() { 64 } else { VmSpec::MAX_DISKS }
+        if self.is_version_2() { VERSION_2_MAX_DISKS } else { VmSpec::MAX_DISKS }
     }
 
     /// The number of slots that disks, NICs and the cloud-init seed share. They are numbered from 1.
     pub fn slots(self) -> u8 {
-        if self.is_version_2() { 71 } else { VmSpec::SLOTS }
+        if self.is_version_2() { VERSION_2_SLOTS } else { VmSpec::SLOTS }
     }
 
     /// The order in which disks without an explicit slot get one.

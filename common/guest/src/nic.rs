@@ -10,6 +10,9 @@ use utoipa::ToSchema;
 use crate::VmId;
 use crate::tagged::tagged_fields;
 
+const MAC_CLEAR_FLAGS_MASK: u8 = 0b1111_1100;
+const MAC_LOCALLY_ADMINISTERED: u8 = 0b10;
+
 /// The NIC hardware, which determines the guest's driver.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -146,7 +149,7 @@ impl Nic {
             hasher.update(self.id.as_bytes());
             let hash = hasher.finalize();
             let [first, b, c, d, e, f, ..] = *hash.as_bytes();
-            MacAddr::new(first & 0b1111_1100 | 0b10, b, c, d, e, f)
+            MacAddr::new(first & MAC_CLEAR_FLAGS_MASK | MAC_LOCALLY_ADMINISTERED, b, c, d, e, f)
         })
     }
 }

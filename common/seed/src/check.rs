@@ -7,6 +7,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use crate::error::KeyFault;
 use crate::{Seed, SeedError, User, network};
 
+const MAX_QUOTED_CHARS: usize = 64;
+
 /// The key types that `sshd` accepts in `authorized_keys`. OpenSSH rejects DSA.
 pub(crate) const KEY_KINDS: [&str; 7] = [
     "ssh-ed25519",
@@ -38,7 +40,7 @@ fn check_search_domains(names: &[String]) -> Result<(), SeedError> {
         return Err(SeedError::TooManySearchDomains(names.len()));
     }
     match names.iter().find(|name| host_name(name.strip_suffix('.').unwrap_or(name)).is_err()) {
-        Some(name) => Err(SeedError::SearchDomain(name.chars().take(64).collect())),
+        Some(name) => Err(SeedError::SearchDomain(name.chars().take(MAX_QUOTED_CHARS).collect())),
         None => Ok(()),
     }
 }

@@ -7,6 +7,9 @@ use fatfs::{Date, DateTime, FatType, FileSystem, FormatVolumeOptions, FsOptions,
 use crate::Seed;
 use crate::documents::Document;
 
+const MEDIA_FIXED_DISK: u8 = 0xf8;
+const BIOS_FIRST_HARD_DISK: u8 = 0x80;
+
 pub(crate) const NOCLOUD_LABEL: [u8; 11] = *b"CIDATA     ";
 /// In lower case, as OpenStack writes it.
 pub(crate) const CONFIG_DRIVE_LABEL: [u8; 11] = *b"config-2   ";
@@ -39,10 +42,10 @@ pub(crate) fn image(label: [u8; 11], documents: &[Document]) -> io::Result<Vec<u
         .total_sectors((Seed::IMAGE_BYTES / 512) as u32)
         .max_root_dir_entries(64)
         .fats(2)
-        .media(0xf8)
+        .media(MEDIA_FIXED_DISK)
         .sectors_per_track(32)
         .heads(64)
-        .drive_num(0x80)
+        .drive_num(BIOS_FIRST_HARD_DISK)
         .volume_id(VOLUME_ID)
         .volume_label(label);
     fatfs::format_volume(&mut disk, layout)?;

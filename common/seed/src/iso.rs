@@ -1,5 +1,12 @@
 //! Writes an ISO 9660 image (ECMA-119) with Joliet names, whose root directory lists one file under several names.
 
+const DESCRIPTOR_SET_TERMINATOR: &[u8] = b"\xffCD001\x01";
+const JOLIET_LEVEL_3_ESCAPE: &[u8] = b"%/E";
+const LONG_IDENTIFIER_BYTES: usize = 128;
+const FILE_IDENTIFIER_BYTES: usize = 37;
+const SYSTEM_IDENTIFIER_BYTES: usize = 32;
+const VOLUME_IDENTIFIER_BYTES: usize = 32;
+
 const SECTOR_BYTES: usize = 2048;
 /// The volume descriptors follow a system area of 16 sectors.
 const FIRST_DESCRIPTOR_SECTOR: usize = 16;
@@ -68,7 +75,7 @@ pub(crate) fn image(label: &str, names: &[&str], content: &[u8]) -> Vec<u8> {
         }
         write_at_sector(tree.root(), &directory);
     }
-    write_at_sector(FIRST_DESCRIPTOR_SECTOR + 2, b"\xffCD001\x01");
+    write_at_sector(FIRST_DESCRIPTOR_SECTOR + 2, DESCRIPTOR_SET_TERMINATOR);
     write_at_sector(CONTENT_SECTOR, content);
     image
 }
@@ -79,14 +86,14 @@ fn volume_descriptor(tree: Tree, label: &str, sectors: usize) -> Vec<u8> {
     let mut escapes = [0; 32];
     if tree == Tree::Joliet {
         // UCS-2 level 3.
-        escapes[..3].copy_from_slice(b"%/E");
+        escapes[..3].copy_from_slice(JOLIET_LEVEL_3_ESCAPE);
     }
     let path_table_sector = tree.start() as u32;
     [
         &[tree as u8][..],
         b"CD001\x01\0",
-        &tree.field("", 32),
-        &tree.field(label, 32),
+        &tree.field("", SYSTEM_IDENTIFIER_BYTES),
+        &tree.field(label, VOLUME_IDENTIFIER_BYTES),
         &[0; 8],
         &both_endian_32(sectors),
         &escapes,
@@ -100,8 +107,8 @@ fn volume_descriptor(tree: Tree, label: &str, sectors: usize) -> Vec<u8> {
         &[0; 4],
         &record(&[0], tree.root(), SECTOR_BYTES, DIRECTORY_FLAGS),
         // Four identifiers, three file names and four dates, all unspecified.
-        &tree.field("", 128).repeat(4),
-        &tree.field("", 37).repeat(3),
+        &tree.field("", LONG_IDENTIFIER_BYTES).repeat(4),
+        &tree.field("", FILE_IDENTIFIER_BYTES).repeat(3),
         &b"0000000000000000\0".repeat(4),
         // The version of the directory format.
         &[1],

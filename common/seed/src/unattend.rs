@@ -2,6 +2,8 @@
 
 use thiserror::Error;
 
+const MAX_QUOTED_CHARS: usize = 200;
+
 /// Typical files have 5 to 20 KiB.
 pub const MAX_BYTES: usize = 64 << 10;
 
@@ -25,7 +27,7 @@ pub fn normalized(text: &str) -> Result<String, UnattendError> {
     let text = text.trim_start_matches(['\u{feff}', ' ', '\t', '\r', '\n']);
     let check_size = |bytes: usize| if bytes > MAX_BYTES { Err(UnattendError::TooLarge(bytes)) } else { Ok(()) };
     check_size(text.len())?;
-    let truncate = |text: &str| text.chars().take(200).collect::<String>();
+    let truncate = |text: &str| text.chars().take(MAX_QUOTED_CHARS).collect::<String>();
     let document = roxmltree::Document::parse(text).map_err(|error| UnattendError::Syntax(syntax_cause(&error)))?;
     let root = document.root_element().tag_name().name();
     if root != "unattend" {

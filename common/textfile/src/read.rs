@@ -8,6 +8,8 @@ use flate2::read::MultiGzDecoder;
 
 use crate::decode;
 
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
 /// Reads `from` to its end. Fails if it has more than `max_bytes`.
 pub fn read(reader: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
@@ -52,7 +54,7 @@ pub fn read_text_file_or_stdin(path: &Path, max_bytes: usize) -> io::Result<Stri
 /// Decompresses gzip data, which cloud providers accept as user data, and returns other data unchanged. The limit
 /// applies to the decompressed size.
 pub fn unpacked(bytes: Vec<u8>, max_bytes: usize) -> io::Result<Vec<u8>> {
-    match bytes.starts_with(&[0x1f, 0x8b]) {
+    match bytes.starts_with(&GZIP_MAGIC) {
         true => read(MultiGzDecoder::new(&bytes[..]), max_bytes),
         false => Ok(bytes),
     }

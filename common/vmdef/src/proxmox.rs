@@ -12,6 +12,10 @@ use crate::model::{
 use crate::tree::{Irrelevant, Node};
 use crate::values;
 
+const MAX_QUOTED_CHARS: usize = 60;
+const DEFAULT_MEMORY_MIB: u32 = 512;
+const LAST_ROOT_BUS_NIC: u8 = 5;
+
 const IRRELEVANT: &[Irrelevant] = &[
     Irrelevant { reason: "text for users", patterns: "description" },
     Irrelevant { reason: "bookkeeping of Proxmox VE", patterns: "digest meta parent fleecing-images" },
@@ -95,7 +99,7 @@ fn parse(text: &str, vm: &mut SourceVm) -> Result<Node> {
     for line in lines().take_while(|line| !line.starts_with('[')) {
         let setting = line.split_once(':').map(|(key, value)| (key.trim(), value.trim()));
         let (key, value) = setting.filter(|(key, _)| is_key(key)).ok_or_else(|| {
-            let start: String = line.chars().take(60).collect();
+            let start: String = line.chars().take(MAX_QUOTED_CHARS).collect();
             Error::UnknownFormat(format!("{start:?} is not a Proxmox VE setting, and the file is not XML"))
         })?;
         let (key, value) = match key {
@@ -156,7 +160,8 @@ fn read_cpu_and_memory(config: &Node, vm: &mut SourceVm) -> Result<()> {
     let percent = |threads: &str| Some((values::number::<f64>(threads)? * 100.0).round() as u32);
     let bounds = Cpu::MIN_CAP_PERCENT..=MachineType::QUefi2.max_vcpus() * 100;
     vm.cpu.cap_percent = config.take("cpulimit", |limit| percent(limit).filter(|it| bounds.contains(it)));
-    vm.memory_mib = config.strict("memory/current", "a number of MiB", values::positive)?.unwrap_or(512).into();
+    vm.memory_mib =
+        config.strict("memory/current", "a number of MiB", values::positive)?.unwrap_or(DEFAULT_MEMORY_MIB).into();
     if config.peek_node("memory").is_some_and(|memory| memory.peek_children().count() != 1) {
         return Err(Error::missing("`memory` as a single number of MiB"));
     }
@@ -234,7 +239,7 @@ fn read_devices(config: &Node, vm: &mut SourceVm) -> Result<()> {
         }
     }
     for (number, node) in nodes_of_kind("net") {
-        let slot = (number <= 5).then(|| FIRST_NIC_SLOT + number);
+        let slot = (number <= LAST_ROOT_BUS_NIC).then(|| FIRST_NIC_SLOT + number);
         let mut nic = SourceNic { slot, boot: boot_index(node.name()), ..nic(node)? };
         // On Q35, these slots are on a PCI bridge too.
         if slot.is_none() || !vm.virtio_transitional {

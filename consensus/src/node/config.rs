@@ -9,6 +9,8 @@ use openraft::{Config, SnapshotPolicy};
 use crate::store::StoreConfig;
 use crate::transport::Peer;
 
+const UNLIMITED_REPLICATION_LAG: u64 = 1 << 40;
+
 /// Election and heartbeat times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timers {
@@ -109,7 +111,7 @@ impl NodeConfig {
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             // A lagging host gets a snapshot only when the log that it needs is purged.
-            replication_lag_threshold: 1 << 40,
+            replication_lag_threshold: UNLIMITED_REPLICATION_LAG,
             // Openraft's default of 200 ms would cut every real snapshot short.
             install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
             ..Config::default()

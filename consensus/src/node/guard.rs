@@ -22,6 +22,9 @@ use super::config::REJECTED_LEADER_TIMEOUT_MS;
 use crate::store::snapshot::{AppliedSinceSnapshot, Log};
 use crate::transport::Channel;
 
+const PING_TIMEOUT_HEARTBEATS: u32 = 5;
+const MIN_ROUND_TRIPS_PER_HEARTBEAT: u32 = 3;
+
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// A leader whose own append or apply is older than this is gray.
 const GRAY_FAILURE_THRESHOLD_NS: u64 = 2_000_000_000;
@@ -97,7 +100,8 @@ impl Guard {
         let surplus = self.round_trips.len().saturating_sub(MAX_ROUND_TRIP_SAMPLES);
         self.round_trips.drain(..surplus);
         self.report.round_trip_p99 = percentile_99(self.round_trips.iter().copied());
-        self.report.heartbeat_too_short = inner.config.heartbeat() < 3 * self.report.round_trip_p99;
+        self.report.heartbeat_too_short =
+            inner.config.heartbeat() < MIN_ROUND_TRIPS_PER_HEARTBEAT * self.report.round_trip_p99;
         if self.report.heartbeat_too_short && self.ticks % WARNING_INTERVAL_TICKS == 1 {
             tracing::warn!(
                 heartbeat_ms = inner.config.timers.heartbeat_ms,
@@ -121,12 +125,8 @@ impl Guard {
             None => {
                 self.hand_over_since = Some(self.ticks);
                 self.report.hand_overs += 1;
-                let ages_ms = (append_ns / 1_000_000, apply_ns / 1_000_000);
-                tracing::error!(
-                    append_age_ms = ages_ms.0,
-                    apply_age_ms = ages_ms.1,
-                    "this leader's disk hangs; transferring the leadership"
-                );
+                let (append_age_ms, apply_age_ms) = (append_ns / 1_000_000, apply_ns / 1_000_000);
+                tracing::error!(append_age_ms, apply_age_ms, "this leader's disk hangs; transferring the leadership");
                 if let Some(heir) = inner.best_successor()
                     && let Err(error) = inner.transfer(heir).await
                 {
@@ -154,10 +154,9 @@ impl Guard {
         if !is_ack_overdue || peers.is_empty() {
             return;
         }
-        let pings = peers
-            .iter()
-            .filter_map(|peer| inner.peer(*peer))
-            .map(|peer| inner.transport.call(peer, Channel::Ping, Bytes::new(), inner.config.heartbeat() * 5));
+        let pings = peers.iter().filter_map(|peer| inner.peer(*peer)).map(|peer| {
+            inner.transport.call(peer, Channel::Ping, Bytes::new(), inner.config.heartbeat() * PING_TIMEOUT_HEARTBEATS)
+        });
         let response_count = futures::future::join_all(pings).await.into_iter().filter(Result::is_ok).count();
         // If a majority, including this host, is reachable, the network works and the voters are rejecting this leader.
         self.report.is_refused = response_count + 1 > peers.len().div_ceil(2);

@@ -13,6 +13,8 @@ use statemachine::Seq;
 use super::disk::Disk;
 use super::segments::file::SegmentId;
 
+const FLUSH_INTERVAL_MS: u64 = 1000;
+
 pub trait EventIndex: Send + Sync + 'static {
     /// Records marks for a segment: (seq, offset) of batch starts, ascending.
     fn add(&self, segment: &SegmentId, marks: &[(Seq, u64)]);
@@ -79,7 +81,7 @@ const CACHE_BYTES: u64 = 4 << 20;
 impl SledIndex {
     /// Opens the index in a directory. Deletes and recreates an index that sled cannot read.
     pub fn open(disk: &dyn Disk, dir: &Path) -> Result<SledIndex, sled::Error> {
-        let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(Some(1000));
+        let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(Some(FLUSH_INTERVAL_MS));
         let opened = catch_unwind(AssertUnwindSafe(|| config.open()?.open_tree("marks")));
         let tree = match opened {
             Ok(Ok(tree)) => tree,

@@ -17,6 +17,10 @@ use tokio::sync::watch;
 
 use crate::store::disk::{Disk, DiskError, DiskFile};
 
+const SPLITMIX64_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
+const SPLITMIX64_MULTIPLIER_1: u64 = 0xbf58_476d_1ce4_e5b9;
+const SPLITMIX64_MULTIPLIER_2: u64 = 0x94d0_49bb_1331_11eb;
+
 const SECTOR_BYTES: usize = 512;
 
 /// Clones share the same storage.
@@ -123,10 +127,10 @@ impl MemoryDisk {
         let mut rng_state = seed;
         let mut coin_flip = move || {
             // splitmix64
-            rng_state = rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            rng_state = rng_state.wrapping_add(SPLITMIX64_INCREMENT);
             let mut mixed = rng_state;
-            mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+            mixed = (mixed ^ (mixed >> 30)).wrapping_mul(SPLITMIX64_MULTIPLIER_1);
+            mixed = (mixed ^ (mixed >> 27)).wrapping_mul(SPLITMIX64_MULTIPLIER_2);
             (mixed ^ (mixed >> 31)) & 1 == 0
         };
         let mut disk_state = self.lock_state();

@@ -11,6 +11,8 @@ use crate::scope::ReportScope;
 use crate::table::from_columns;
 use crate::tally::DAY_MS;
 
+const MAX_FORECAST_DAYS: f64 = 99_999.0;
+
 impl Database {
     /// Reports the capacity and usage of hosts, and when disk directories will be full at the current growth rate.
     pub async fn report_capacity(&self, period: Period) -> anyhow::Result<Report> {
@@ -109,7 +111,7 @@ impl Database {
                 Value::Null,
                 Value::Null,
                 json!(bars(&[Some(used_fraction)])),
-                json!(full_in_days.map(|days| days.min(99_999.0))),
+                json!(full_in_days.map(|days| days.min(MAX_FORECAST_DAYS))),
             ]);
         }
         let titles = vec![

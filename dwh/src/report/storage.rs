@@ -10,6 +10,8 @@ use crate::database::Database;
 use crate::table::from_columns;
 use crate::tally::DAY_MS;
 
+const MAX_FORECAST_DAYS: f64 = 99_999.0;
+
 from_columns! {
     /// A storage domain at the end of a period. The space is `None` until a host has reported it.
     pub(super) struct Domain {
@@ -53,7 +55,7 @@ impl Domain {
 
     fn full_in_days(&self, period: Period) -> Option<f64> {
         let ((growth_mib, days), available_mib) = (self.growth(period)?, self.available_mib? as f64);
-        (growth_mib > 0.0).then(|| (available_mib * days / growth_mib).min(99_999.0))
+        (growth_mib > 0.0).then(|| (available_mib * days / growth_mib).min(MAX_FORECAST_DAYS))
     }
 
     /// Its row in `report storage`.

@@ -8,6 +8,11 @@ use std::path::Path;
 use hostd_api::kernel_status::{KernelStatus, LinkStatus};
 use hostd_api::sample::{CpuTimes, HostSample, NicSample, VcpuSample};
 
+const STAT_UTIME_FIELD: usize = 14;
+const STAT_STIME_FIELD: usize = 15;
+const STAT_RSS_FIELD: usize = 24;
+const STAT_FIRST_FIELD_AFTER_COMM: usize = 3;
+
 /// Milliseconds in a tick: `USER_HZ` is 100 on every architecture that guests run on.
 const TICK_MS: u64 = 10;
 
@@ -154,7 +159,7 @@ pub fn process(pid: i32) -> Option<ProcessTimes> {
             continue;
         };
         let schedstat = read("schedstat");
-        let mut nanosecond_fields = schedstat.split_whitespace().map_while(|vcpu_index| vcpu_index.parse::<u64>().ok());
+        let mut nanosecond_fields = schedstat.split_whitespace().map_while(|field| field.parse::<u64>().ok());
         let mut next_ms = || nanosecond_fields.next().unwrap_or(0) / 1_000_000;
         vcpus.insert(vcpu_index, VcpuSample { run_ms: next_ms(), wait_ms: next_ms() });
     }
@@ -175,8 +180,8 @@ pub(crate) fn resident_and_swapped_bytes(pid: i32) -> Option<u64> {
 /// `utime`, `stime` and `rss` from `/proc/<pid>/stat`. A process name may contain spaces and parentheses.
 fn parse_process_stat(stat: &str) -> Option<(u64, u64, u64)> {
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
-    let number = |field: usize| fields.get(field - 3)?.parse().ok();
-    Some((number(14)?, number(15)?, number(24)?))
+    let number = |field: usize| fields.get(field - STAT_FIRST_FIELD_AFTER_COMM)?.parse().ok();
+    Some((number(STAT_UTIME_FIELD)?, number(STAT_STIME_FIELD)?, number(STAT_RSS_FIELD)?))
 }
 
 #[cfg(test)]

@@ -10,6 +10,8 @@ use statemachine::{Seq, SiteId};
 use thiserror::Error;
 use uuid::Uuid;
 
+const ENCODED_LEN_MAX: usize = 64;
+
 const PREFIX: &str = "qrc1.";
 const CHECKSUM_LEN: usize = 4;
 const FIELDS_LEN: usize = 16 + 8 + 4;
@@ -62,7 +64,7 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         // 43 characters after the prefix; anything much longer is not decoded at all.
-        let body = text.strip_prefix(PREFIX).filter(|body| body.len() <= 64).ok_or(CursorError)?;
+        let body = text.strip_prefix(PREFIX).filter(|body| body.len() <= ENCODED_LEN_MAX).ok_or(CursorError)?;
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| CursorError)?;
         let (fields, digest) = bytes.split_at_checked(FIELDS_LEN).ok_or(CursorError)?;
         if digest != checksum(fields) {

@@ -6,6 +6,8 @@ use serde_json::Value;
 
 use crate::time;
 
+const HASH_HEX_DIGITS: usize = 64;
+
 /// Maximum length of an event summary.
 const SUMMARY_MAX_CHARS: usize = 160;
 /// Number of hash characters shown, enough to compare by eye. JSON output has the full hash.
@@ -39,7 +41,7 @@ fn format_timestamp_ms(ms: Option<u64>) -> Option<String> {
 }
 
 fn is_hash(text: &str) -> bool {
-    text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+    text.len() == HASH_HEX_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn collect(parts: &mut Vec<String>, prefix: &str, data: &Value, entities: &[String], depth: usize) {

@@ -33,6 +33,9 @@ use crate::sentence::EventDescription;
 use crate::time;
 use crate::vm::VmView;
 
+const HASH_BYTES: usize = 32;
+const ECHOED_TERM_MAX_CHARS: usize = 80;
+
 /// An idle stream sends a bookmark at least this often.
 pub const BOOKMARK_INTERVAL_MS: u64 = 5_000;
 /// Event kinds that contain the hash of a secret.
@@ -164,7 +167,7 @@ impl EventView {
         if let Value::Object(fields) = &mut data {
             names_nics = fields.remove(NAMES_NICS_FIELD).is_some();
             if KINDS_WITH_SECRET_HASH.contains(&self.kind.as_str()) {
-                fields.insert(SECRET_HASH_FIELD.to_owned(), vec![0u8; 32].into());
+                fields.insert(SECRET_HASH_FIELD.to_owned(), vec![0u8; HASH_BYTES].into());
             }
         }
         let mut event = serde_json::from_value(Value::Object([(self.kind.clone(), data)].into_iter().collect()))?;
@@ -240,7 +243,7 @@ fn hashes_to_hex(value: &mut Value) {
 }
 
 fn hash_bytes(items: &[Value]) -> Option<Vec<u8>> {
-    if items.len() != 32 {
+    if items.len() != HASH_BYTES {
         return None;
     }
     items.iter().map(|item| item.as_u64().and_then(|number| u8::try_from(number).ok())).collect()
@@ -391,7 +394,7 @@ fn is_term_of(term: &str, prefixes: &[&str]) -> bool {
 }
 
 fn shortened(term: &str) -> String {
-    term.chars().take(80).collect()
+    term.chars().take(ECHOED_TERM_MAX_CHARS).collect()
 }
 
 #[cfg(test)]

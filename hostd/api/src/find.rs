@@ -7,6 +7,8 @@ use statemachine::rejection::EntityKind;
 use statemachine::state::Directory;
 use statemachine::{AffinityGroupId, ClusterId, DataCenterId, HostId, Rejection, State, VmId, names};
 
+const ECHOED_NAME_MAX_CHARS: usize = 64;
+
 pub fn host(state: &State, text: &str) -> Result<HostId, Rejection> {
     if let Some((id, _)) = state.host_by_name(text) {
         return Ok(id);
@@ -76,5 +78,5 @@ pub fn affinity_group(state: &State, text: &str) -> Result<AffinityGroupId, Reje
 
 /// Sanitizes input that is echoed in an error: truncates it to the length of a name and removes control characters.
 pub(crate) fn shortened(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(64).collect()
+    text.chars().filter(|c| !c.is_control()).take(ECHOED_NAME_MAX_CHARS).collect()
 }

@@ -100,7 +100,8 @@ pub enum Code {
 
 impl Code {
     pub fn as_str(self) -> &'static str {
-        self.table().0
+        let (name, ..) = self.table();
+        name
     }
 
     fn table(self) -> (&'static str, u16, &'static str) {

@@ -4,6 +4,9 @@
 use statemachine::SiteId;
 use uuid::Uuid;
 
+const SITE_HASH_BYTES: usize = 6;
+const SEQ_OFFSET: usize = 8;
+
 /// The kinds of entity whose id is a seq.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SeqEntityKind {
@@ -18,9 +21,9 @@ const SEQ_BITS: u32 = 62;
 pub fn of_seq(site: SiteId, kind: SeqEntityKind, seq: u64) -> Uuid {
     let hash = blake3::hash(site.0.as_bytes());
     let mut bytes = [0; 16];
-    bytes[..6].copy_from_slice(&hash.as_bytes()[..6]);
-    bytes[6..8].copy_from_slice(&(kind as u16).to_be_bytes());
-    bytes[8..].copy_from_slice(&(seq & ((1 << SEQ_BITS) - 1)).to_be_bytes());
+    bytes[..SITE_HASH_BYTES].copy_from_slice(&hash.as_bytes()[..SITE_HASH_BYTES]);
+    bytes[SITE_HASH_BYTES..SEQ_OFFSET].copy_from_slice(&(kind as u16).to_be_bytes());
+    bytes[SEQ_OFFSET..].copy_from_slice(&(seq & ((1 << SEQ_BITS) - 1)).to_be_bytes());
     uuid::Builder::from_custom_bytes(bytes).into_uuid()
 }
 

@@ -139,13 +139,14 @@ fn locate(index: &IndexedRepository, (kind, id): BlobKey) -> Option<BlobEntry> {
 }
 
 fn read_bounded<T>(index: &IndexedRepository, blob: BlobKey, read: impl FnOnce(&BlobEntry) -> Result<T>) -> Result<T> {
-    let entry = locate(index, blob).ok_or_else(|| Error::damaged(format!("blob {} is missing", blob.1)))?;
-    let limit = if blob.0 == BlobType::Tree { MAX_TREE_BYTES } else { CHUNK_BYTES };
+    let (kind, id) = blob;
+    let entry = locate(index, blob).ok_or_else(|| Error::damaged(format!("blob {id} is missing")))?;
+    let limit = if kind == BlobType::Tree { MAX_TREE_BYTES } else { CHUNK_BYTES };
     // Compression expands random data slightly.
     if entry.size_bytes > limit || entry.stored_bytes > 2 * limit {
-        return Err(Error::damaged(format!("blob {} is larger than {limit} bytes", blob.1)));
+        return Err(Error::damaged(format!("blob {id} is larger than {limit} bytes")));
     }
-    read(&entry).map_err(|error| error.context(format_args!("blob {} in pack {}", blob.1, entry.pack)))
+    read(&entry).map_err(|error| error.context(format_args!("blob {id} in pack {}", entry.pack)))
 }
 
 pub(crate) fn read_verified(index: &IndexedRepository, (kind, id): BlobKey) -> Result<Bytes> {

@@ -16,6 +16,8 @@ use crate::library::{Backend, IndexedRepository};
 use crate::repository::Repository;
 use crate::store::{checksum, file_name};
 
+const HEADER_LENGTH_FIELD_BYTES: u32 = 4;
+
 /// How often loading starts over because a prune replaced index files.
 const MAX_ATTEMPTS: usize = 5;
 /// restic's limit, which keeps an index file below about 8 MiB.
@@ -85,7 +87,7 @@ pub(crate) fn load_packs(repository: &Repository, backend: Backend, packs: &[Ind
 /// Builds index entries from the headers of packs. Leaves out the packs whose header is damaged.
 pub(crate) fn read_pack_headers(repository: &Repository, mut packs: Vec<(Id, u32)>) -> Result<Vec<IndexPack>> {
     // The library subtracts the size of the header's length field without a check.
-    packs.retain(|(_, size)| *size > 4);
+    packs.retain(|(_, size)| *size > HEADER_LENGTH_FIELD_BYTES);
     let backend = Arc::new(repository.backend().with_listing(FileType::Pack, packs).in_memory(FileType::Index));
     let view = repository.view(backend.clone())?;
     view.repair_index(&RepairIndexOptions::default(), false)?;

@@ -17,6 +17,9 @@ use crate::library::Backend;
 use crate::repository::Repository;
 use crate::store::{Store, checksum, file_name};
 
+const SCRYPT_BLOCK_SIZE: u32 = 8;
+const SCRYPT_BLOCK_UNIT_BYTES: u128 = 128;
+
 /// scrypt's cost protects passwords that people choose. A recovery key has 160 random bits, and the library's default
 /// would cost each worker 128 MiB and most of the time of a short request.
 const SCRYPT_COST: u32 = 1 << 10;
@@ -73,7 +76,7 @@ fn write(store: &dyn Store, master: &MasterKey, recovery_key: &Secret, username:
         created: None,
         kdf: "scrypt".into(),
         n: SCRYPT_COST,
-        r: 8,
+        r: SCRYPT_BLOCK_SIZE,
         p: 1,
         data: Vec::new(),
         salt: vec![0; SALT_BYTES],
@@ -90,7 +93,7 @@ fn write(store: &dyn Store, master: &MasterKey, recovery_key: &Secret, username:
 pub(crate) fn read(store: &Arc<dyn Store>, id: &Id) -> Result<Bytes> {
     let data = Backend::new(store.clone(), None).read_file(FileType::Key, id)?;
     let is_usable = serde_json::from_slice::<KeyFile>(&data).is_ok_and(|key| {
-        let memory_bytes = 128 * u128::from(key.n) * u128::from(key.r);
+        let memory_bytes = SCRYPT_BLOCK_UNIT_BYTES * u128::from(key.n) * u128::from(key.r);
         (1..=MAX_SCRYPT_MEMORY_BYTES).contains(&memory_bytes) && (1..=MAX_SCRYPT_PASSES).contains(&key.p)
     });
     if is_usable { Ok(data) } else { Err(Error::damaged(format!("{} is invalid", file_name(FileType::Key, id)))) }

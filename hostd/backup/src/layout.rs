@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 
+const MAX_DISK_ID_BYTES: usize = 255;
+
 pub(crate) const CHUNK_BYTES: u64 = 1 << 20;
 pub(crate) const PART_BYTES: u64 = 4 << 20;
 pub(crate) const PARTS_PER_GROUP: u32 = 256;
@@ -90,7 +92,9 @@ impl ManifestFile {
 pub(crate) fn validate_disks(disks: &[ManifestDisk]) -> Result<(), String> {
     let mut ids = HashSet::new();
     for ManifestDisk { id, size_bytes, .. } in disks {
-        if !(1..=255).contains(&id.len()) || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+        if !(1..=MAX_DISK_ID_BYTES).contains(&id.len())
+            || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        {
             return Err(format!("disk id {id:?} must consist of ASCII letters, digits and hyphens"));
         }
         if !ids.insert(id) {

@@ -38,7 +38,8 @@ impl ProgressReporter {
 
     fn repeat_progress(&self) {
         let progress_bytes = lock(&self.figures);
-        self.environment.progress(progress_bytes.0, progress_bytes.1);
+        let (done_bytes, total_bytes) = *progress_bytes;
+        self.environment.progress(done_bytes, total_bytes);
     }
 
     /// A call that did not reach the store is not progress.

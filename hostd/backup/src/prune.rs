@@ -16,6 +16,8 @@ use crate::marks::{self, MarkedPacks};
 use crate::repository::Repository;
 use crate::{catalog, check, index, reserve};
 
+const REPACK_LIMIT_DIVISOR: u64 = 10;
+
 pub(crate) const KEEP_DELETE: SignedDuration = SignedDuration::from_hours(23);
 /// Repacking needs free space until the next prune, so one prune copies at most a tenth of the repository, or this.
 const MIN_REPACK_LIMIT_BYTES: u64 = 1 << 30;
@@ -49,7 +51,7 @@ pub(crate) fn run(repository: &Repository, periods: Periods) -> Result<Response>
     }
     repository.store.remove_temporary_files(periods.keep_delete.unsigned_abs())?;
 
-    let repack_limit_bytes = MIN_REPACK_LIMIT_BYTES.max(stored_bytes(repository)? / 10);
+    let repack_limit_bytes = MIN_REPACK_LIMIT_BYTES.max(stored_bytes(repository)? / REPACK_LIMIT_DIVISOR);
     let freed_bytes = match prune(repository, periods, repack_limit_bytes) {
         // Without repacking, a prune writes only index files.
         Err(error) if error.kind == FailureKind::Full => {

@@ -16,6 +16,11 @@ use crate::index;
 use crate::repository::Repository;
 use crate::store::{self, checksum, file_name};
 
+const HEADER_ENTRY_BYTES: u64 = 37;
+const COMPRESSED_HEADER_ENTRY_BYTES: u64 = 41;
+/// The nonce, the tag and the length field of the header.
+const HEADER_OVERHEAD_BYTES: u64 = 36;
+
 /// The existing packs that are not live.
 pub(crate) struct SparePacks {
     /// Marked by a prune. `time` is the time of the mark.
@@ -72,10 +77,12 @@ pub(crate) fn key(blob: &IndexBlob) -> BlobKey {
 
 /// The size of a pack according to its index entry. The library's `pack_size` can overflow.
 pub(crate) fn expected_size(pack: &IndexPack) -> u64 {
-    let header_entry_bytes = |blob: &IndexBlob| if blob.location.uncompressed_length.is_some() { 41 } else { 37 };
+    let header_entry_bytes = |blob: &IndexBlob| {
+        if blob.location.uncompressed_length.is_some() { COMPRESSED_HEADER_ENTRY_BYTES } else { HEADER_ENTRY_BYTES }
+    };
     let blobs = pack.blobs.iter().map(|blob| u64::from(blob.location.length) + header_entry_bytes(blob));
     // The header's encryption adds 32 bytes, and its length field 4.
-    blobs.sum::<u64>() + 36
+    blobs.sum::<u64>() + HEADER_OVERHEAD_BYTES
 }
 
 pub(crate) struct PackDamage {

@@ -13,6 +13,9 @@ use crate::repository::Repository;
 use crate::tree::{BackupTree, Chunk};
 use crate::{BUFFER_ALIGNMENT, DiskTarget, Environment, catalog, parallel};
 
+const MIN_THREADS: usize = 8;
+const MAX_THREADS: usize = 16;
+
 pub(crate) fn run(
     repository: &Repository,
     backup: &str,
@@ -62,5 +65,5 @@ pub(crate) fn target_error(action: &str, path: &Path) -> impl FnOnce(std::io::Er
 
 /// More threads than CPUs, because each also waits for the repository and the target.
 pub(crate) fn thread_count() -> usize {
-    (2 * std::thread::available_parallelism().map_or(1, usize::from)).clamp(8, 16)
+    (2 * std::thread::available_parallelism().map_or(1, usize::from)).clamp(MIN_THREADS, MAX_THREADS)
 }

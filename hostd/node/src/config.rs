@@ -19,6 +19,8 @@ use vmm_control::firmware::FirmwareOverrides;
 
 pub use self::limits::Limits;
 
+const SOCKET_PATH_MAX_BYTES: usize = 107;
+
 /// The default path of the configuration file.
 pub const DEFAULT_PATH: &str = "/etc/quorate/hostd.toml";
 /// One port number serves both Raft (QUIC over UDP) and HTTPS (TCP).
@@ -512,8 +514,11 @@ impl Config {
         }
         // A Unix socket path is limited to 108 bytes, and a VM's control socket has the longest path under run_dir.
         const LONGEST_SUBPATH_BYTES: usize = "/vm/00000000-0000-0000-0000-000000000000/vmm/control.sock".len();
-        if self.run_dir.as_os_str().len() + LONGEST_SUBPATH_BYTES > 107 {
-            return Err(("run_dir", format!("use a path of at most {} bytes", 107 - LONGEST_SUBPATH_BYTES)));
+        if self.run_dir.as_os_str().len() + LONGEST_SUBPATH_BYTES > SOCKET_PATH_MAX_BYTES {
+            return Err((
+                "run_dir",
+                format!("use a path of at most {} bytes", SOCKET_PATH_MAX_BYTES - LONGEST_SUBPATH_BYTES),
+            ));
         }
         if let Some(Ovirt { listen, vnc_port }) = self.ovirt {
             if [0, self.listen().port()].contains(&listen.port()) {

@@ -39,6 +39,8 @@ use crate::past;
 use crate::peer::{PeerClients, Router};
 use crate::preflight::{self, UnresponsiveHosts};
 
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A write waits this long for a leader, failover included.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const WRITE_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -380,7 +382,7 @@ impl Member {
         let new_leader_elected = leadership.wait_for(
             |leadership| matches!(leadership, Leadership::Following { leader: Some(leader) } if *leader != self.own()),
         );
-        let _ = tokio::time::timeout(Duration::from_secs(5), new_leader_elected).await;
+        let _ = tokio::time::timeout(NEW_LEADER_TIMEOUT, new_leader_elected).await;
     }
 
     /// Stops the node of this process. Guests keep running.

@@ -7,6 +7,10 @@ use hostd_api::{Problem, SecretText};
 use reqwest::Url;
 use statemachine::backup::RepositoryLocation;
 
+const KEY_BYTES: usize = 20;
+const KEY_DIGITS: usize = 32;
+const KEY_GROUPS: usize = 8;
+
 const SECRET_MAX_BYTES: usize = 1024;
 
 pub fn location(
@@ -72,11 +76,11 @@ pub fn proxy_url(text: &str) -> Result<String, Problem> {
 
 /// 160 bits, in groups that are easy to copy by hand.
 pub fn new_key() -> String {
-    hyphenate_groups(&BASE32_NOPAD.encode(&rand::random::<[u8; 20]>()))
+    hyphenate_groups(&BASE32_NOPAD.encode(&rand::random::<[u8; KEY_BYTES]>()))
 }
 
 fn hyphenate_groups(digits: &str) -> String {
-    digits.as_bytes().chunks(4).map(String::from_utf8_lossy).collect::<Vec<_>>().join("-")
+    digits.as_bytes().chunks(KEY_DIGITS / KEY_GROUPS).map(String::from_utf8_lossy).collect::<Vec<_>>().join("-")
 }
 
 /// A key in eight groups of four may be typed in lower case, with spaces, or with 0 and 1 for O and I, which Base32
@@ -85,7 +89,8 @@ pub fn recovery_key(entered: &SecretText) -> Result<String, Problem> {
     let text = secret_text(entered)?;
     let groups: Vec<_> = text.split([' ', '-']).filter(|group| !group.is_empty()).collect();
     let digits = groups.concat().to_ascii_uppercase().replace('0', "O").replace('1', "I");
-    let is_generated_format = groups.len() == 8 && digits.len() == 32 && BASE32_NOPAD.decode(digits.as_bytes()).is_ok();
+    let is_generated_format =
+        groups.len() == KEY_GROUPS && digits.len() == KEY_DIGITS && BASE32_NOPAD.decode(digits.as_bytes()).is_ok();
     Ok(if is_generated_format { hyphenate_groups(&digits) } else { text })
 }
 

@@ -4,6 +4,9 @@
 use aws_lc_rs::digest::{SHA512, digest};
 use sha_crypt::{Params, sha512_crypt};
 
+const MIN_DIGEST_CHARS: usize = 22;
+const DIGEST_TRIPLETS: usize = 21;
+
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 /// The default of the format, which a hash without `rounds=` implies.
 const ROUNDS: u32 = 5000;
@@ -14,7 +17,7 @@ pub(crate) fn is_hash(text: &str) -> bool {
     let is_hash_char = |byte: u8| ALPHABET.contains(&byte) || b"$=".contains(&byte);
     match text.split('$').collect::<Vec<_>>()[..] {
         ["", "1" | "2a" | "2b" | "2y" | "5" | "6" | "y", _, .., last] => {
-            last.len() >= 22 && text.bytes().all(is_hash_char)
+            last.len() >= MIN_DIGEST_CHARS && text.bytes().all(is_hash_char)
         }
         _ => false,
     }
@@ -36,13 +39,14 @@ pub(crate) fn hash(password: &str, salt_text: &str) -> String {
     let params = Params::new(ROUNDS).expect("the default of the format is valid");
     let digest_bytes = sha512_crypt(password.as_bytes(), salt_text.as_bytes(), params);
     let mut text = format!("$6${salt_text}$");
-    for group in 0..21 {
-        let mut bytes = [digest_bytes[group], digest_bytes[group + 21], digest_bytes[group + 42]];
+    for group in 0..DIGEST_TRIPLETS {
+        let mut bytes =
+            [digest_bytes[group], digest_bytes[group + DIGEST_TRIPLETS], digest_bytes[group + 2 * DIGEST_TRIPLETS]];
         bytes.rotate_left(group % 3);
         let bits = u32::from_be_bytes([0, bytes[0], bytes[1], bytes[2]]);
         text.extend([0, 6, 12, 18].map(|shift| encode_char(bits >> shift)));
     }
-    text.extend([0, 6].map(|shift| encode_char(u32::from(digest_bytes[63]) >> shift)));
+    text.extend([0, 6].map(|shift| encode_char(u32::from(digest_bytes[3 * DIGEST_TRIPLETS]) >> shift)));
     text
 }
 

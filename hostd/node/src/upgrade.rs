@@ -29,6 +29,8 @@ use crate::cluster::Cluster;
 use crate::lease::record::ConfirmedGrant;
 use crate::text;
 
+const OUTPUT_LINE_MAX_BYTES: usize = 300;
+
 /// There is no notification when the command exits, so its files are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of the command in seconds, and the exit code after a timeout.
@@ -211,7 +213,7 @@ fn last_output(log: &Path) -> String {
     let output = fs::read(log).unwrap_or_default();
     let output = String::from_utf8_lossy(&output);
     let line = output.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no output");
-    format!("{}; the full output is in {}", text::one_line(line, 300), log.display())
+    format!("{}; the full output is in {}", text::one_line(line, OUTPUT_LINE_MAX_BYTES), log.display())
 }
 
 fn reboot() -> Result<(), String> {

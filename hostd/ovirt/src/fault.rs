@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 
 use crate::Format;
 
+const QUOTED_TEXT_MAX_CHARS: usize = 100;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
     pub status: u16,
@@ -57,7 +59,7 @@ impl From<Problem> for Fault {
 
 /// Bounds input that an error repeats.
 pub(crate) fn shortened(text: &str) -> String {
-    text.chars().take(100).collect()
+    text.chars().take(QUOTED_TEXT_MAX_CHARS).collect()
 }
 
 #[cfg(test)]

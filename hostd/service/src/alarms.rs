@@ -17,6 +17,9 @@ use crate::host::Host;
 use crate::member::Member;
 use crate::{backup_report, capability_report, memory_report, network_alarms, protection, stalls};
 
+const LOW_SPACE_DIVISOR: u64 = 10;
+const ROUND_TRIPS_PER_HEARTBEAT: u128 = 3;
+
 /// Consecutive guest exits, or failed webhook deliveries, that raise an alarm.
 const FAILURES_BEFORE_ALARM: u32 = 3;
 const MAX_ALARMS_PER_KIND: usize = 10;
@@ -150,7 +153,7 @@ fn consensus_alarms(raft: &NodeMetrics) -> Vec<Message> {
     }
     if raft.guard.heartbeat_too_short {
         let p99 = raft.guard.round_trip_p99.as_millis();
-        let min_heartbeat_ms = 3 * p99;
+        let min_heartbeat_ms = ROUND_TRIPS_PER_HEARTBEAT * p99;
         let text = format!(
             "round trips between hosts reach {p99} ms; set timers.heartbeat_ms to at least {min_heartbeat_ms} in hostd.toml on every host"
         );
@@ -189,7 +192,7 @@ fn low_disk_space(data_dir: &Path) -> Option<Message> {
     let mib = |blocks: u64| blocks.saturating_mul(disk.f_frsize) >> 20;
     let (free_mib, total_mib) = (mib(disk.f_bavail), mib(disk.f_blocks));
     let dir = data_dir.display();
-    (free_mib < LOW_SPACE_MIB && free_mib < total_mib / 10).then(|| {
+    (free_mib < LOW_SPACE_MIB && free_mib < total_mib / LOW_SPACE_DIVISOR).then(|| {
         let text = format!(
             "the disk of {dir} has {free_mib} of {total_mib} MiB left, and hostd stops when it is full; find files to delete \
              with `du -xh {dir} | sort -h`"

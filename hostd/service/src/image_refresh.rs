@@ -22,6 +22,8 @@ use crate::site_import::arguments::{Invocation, SiteConnection, private_director
 use crate::site_import::process;
 use crate::text;
 
+const LOW_SPACE_DIVISOR: u64 = 10;
+
 const PERIOD: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A server that sends slowly must not block the other sources forever.
@@ -132,8 +134,9 @@ impl Refresher {
 }
 
 fn is_nearly_full(directory: &Path) -> bool {
-    rustix::fs::statvfs(directory)
-        .is_ok_and(|it| it.f_bavail.saturating_mul(it.f_frsize) < FREE_BYTES_MIN && it.f_bavail < it.f_blocks / 10)
+    rustix::fs::statvfs(directory).is_ok_and(|it| {
+        it.f_bavail.saturating_mul(it.f_frsize) < FREE_BYTES_MIN && it.f_bavail < it.f_blocks / LOW_SPACE_DIVISOR
+    })
 }
 
 pub(crate) fn alarms(state: &State) -> impl Iterator<Item = Message> {

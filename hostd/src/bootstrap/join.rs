@@ -22,6 +22,7 @@ use common::causes::in_full;
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(300);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The result of contacting one address.
 enum Attempt {
@@ -145,7 +146,7 @@ fn client(
         .http1_only()
         .no_proxy()
         .connect_timeout(CONNECT_TIMEOUT)
-        .timeout(Duration::from_secs(12))
+        .timeout(REQUEST_TIMEOUT)
         .build()
         .map_err(|error| BootstrapError::NobodyAnswers { tried: in_full(&error) })
 }

@@ -24,6 +24,9 @@ use crate::operations::console::{self, Connection};
 const RFB_VERSION: &[u8; 12] = b"RFB 003.008\n";
 const NO_AUTHENTICATION: u8 = 1;
 const VNC_AUTHENTICATION: u8 = 2;
+const SECURITY_RESULT_OK: u32 = 0;
+const SECURITY_RESULT_FAILED: u32 = 1;
+const RELAY_BUFFER_BYTES: usize = 64 << 10;
 
 type Viewer = AdmittedSocket<TcpStream>;
 
@@ -82,10 +85,10 @@ async fn authenticate(
     viewer.connection().upgrade(request.clone());
     let opened = Box::pin(open_console(server, &request, address, challenge, response)).await;
     let why = match opened {
-        Ok(guest) => return viewer.write_u32(0).await.map(|()| (guest, request.revocation().clone())),
+        Ok(guest) => return viewer.write_u32(SECURITY_RESULT_OK).await.map(|()| (guest, request.revocation().clone())),
         Err(problem) => problem.sentence(),
     };
-    viewer.write_u32(1).await?;
+    viewer.write_u32(SECURITY_RESULT_FAILED).await?;
     if version == *RFB_VERSION {
         viewer.write_all(&[&(why.len() as u32).to_be_bytes(), why.as_bytes()].concat()).await?;
     }
@@ -126,7 +129,7 @@ async fn open_console(
 
 /// Completes the VMM's handshake, which has no password, in the viewer's place.
 async fn relay(mut viewer: Viewer, guest: Connection) -> io::Result<()> {
-    let (mut vmm, other_end) = tokio::io::duplex(64 << 10);
+    let (mut vmm, other_end) = tokio::io::duplex(RELAY_BUFFER_BYTES);
     let copy = async move {
         vmm.read_exact(&mut [0; RFB_VERSION.len()]).await?;
         vmm.write_all(RFB_VERSION).await?;

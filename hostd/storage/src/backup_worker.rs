@@ -15,6 +15,7 @@ use crate::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STDERR_MAX_BYTES: u64 = 4096;
+const MAX_QUEUED_MESSAGES: usize = 16;
 
 static PATH: LazyLock<String> =
     LazyLock::new(|| common::program::sibling("quorate-backup").to_string_lossy().into_owned());
@@ -115,7 +116,7 @@ fn supervise(
 }
 
 fn read_messages(output: impl Read + Send + 'static) -> Receiver<Message> {
-    let (sender, receiver) = sync_channel(16);
+    let (sender, receiver) = sync_channel(MAX_QUEUED_MESSAGES);
     std::thread::spawn(move || {
         let lines = BufReader::new(output).lines().map_while(std::result::Result::ok);
         lines.map_while(|line| serde_json::from_str(&line).ok()).try_for_each(|message| sender.send(message).ok())

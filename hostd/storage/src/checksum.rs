@@ -14,6 +14,7 @@ const CHUNK_BYTES: u64 = 4 << 20;
 const CHECK_INTERVAL_BYTES: u64 = 64 << 20;
 /// ovirt-imageio shortens BLAKE2b to this.
 const BLAKE2B_BYTES: usize = 32;
+const SECTOR_BYTES: u64 = 512;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Algorithm {
@@ -117,7 +118,7 @@ pub fn of_blocks(
     block_bytes: u64,
     proceed: &mut dyn FnMut() -> Result,
 ) -> Result<String> {
-    let mut reader = ChainReader::open(chain, length.next_multiple_of(512), 0)?;
+    let mut reader = ChainReader::open(chain, length.next_multiple_of(SECTOR_BYTES), 0)?;
     let mut data_ranges = std::mem::take(&mut reader.data).into_iter().peekable();
     let mut reader = CheckedReader { reader, proceed, unchecked_bytes: 0 };
     let (zeros, mut memory) = (vec![0; block_bytes as usize], Vec::new());

@@ -15,6 +15,7 @@ pub(crate) const WINDOW_BYTES: u64 = 16 << 30;
 const CHUNK_BYTES: u64 = 2 << 20;
 /// Size of the decompressed window in memory. One process per extent would cost more than the decompression.
 const DECOMPRESS_WINDOW_BYTES: u64 = 32 << 20;
+const SECTOR_BYTES: u64 = 512;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
@@ -111,8 +112,8 @@ impl CompressedReader {
         let (window, file) = match self.window.take().filter(|(it, _)| it.start <= at && at + len as u64 <= it.end) {
             Some(cached_window) => self.window.insert(cached_window),
             None => {
-                let start = at - at % 512;
-                let window = start..(start + DECOMPRESS_WINDOW_BYTES).min(self.end.next_multiple_of(512));
+                let start = at - at % SECTOR_BYTES;
+                let window = start..(start + DECOMPRESS_WINDOW_BYTES).min(self.end.next_multiple_of(SECTOR_BYTES));
                 self.window.insert((window.clone(), qemu_img::extract(&self.node, window)?))
             }
         };

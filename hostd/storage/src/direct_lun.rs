@@ -25,6 +25,8 @@ use crate::{PathContext, Result, lun, lvm, volume_group};
 
 /// How long a preflight check waits for the result of a scan.
 const PREFLIGHT_SCAN_TIMEOUT: Duration = Duration::from_millis(500);
+const MOUNTINFO_DEVICE_FIELD: usize = 2;
+const MOUNTINFO_MOUNT_POINT_FIELD: usize = 4;
 
 /// [`Access::Look`] creates no multipath map, which can take longer than a preflight check may.
 pub fn device(state: &State, wwid: &str, access: Access) -> Result<PathBuf> {
@@ -219,7 +221,10 @@ fn host_usage(system: &System, device: &BlockDevice) -> Option<String> {
 fn mount_point(system: &System, device: &BlockDevice) -> Option<String> {
     let (mounts, number) = (attribute(&system.path("proc/self/mountinfo")), device.attribute("dev"));
     let mut mounts = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-    mounts.find(|fields| fields.get(2) == Some(&number.as_str()))?.get(4).map(|point| (*point).to_owned())
+    mounts
+        .find(|fields| fields.get(MOUNTINFO_DEVICE_FIELD) == Some(&number.as_str()))?
+        .get(MOUNTINFO_MOUNT_POINT_FIELD)
+        .map(|point| (*point).to_owned())
 }
 
 /// Finds users that sysfs does not show, such as ZFS and other mount namespaces.

@@ -23,6 +23,7 @@ const RANGE_BYTES: u64 = 1 << 20;
 const L1_OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
 /// Readers move through the disk in order, so they need two maps only at the border between them.
 const MAX_CACHED_WINDOWS: usize = 2;
+const SECTOR_BYTES: u64 = 512;
 
 /// The guest-visible data of a backing chain that has no writer.
 pub struct ChainReader {
@@ -114,8 +115,8 @@ impl ChainReader {
 
     /// Compressed clusters have no file offset. Each read runs its own qemu-img, because the threads read far apart.
     fn read_compressed(&self, offset: u64, buffer: &mut [u8]) -> Result {
-        let start = offset - offset % 512;
-        let file = qemu_img::extract(&self.node, start..(offset + buffer.len() as u64).next_multiple_of(512))?;
+        let start = offset - offset % SECTOR_BYTES;
+        let file = qemu_img::extract(&self.node, start..(offset + buffer.len() as u64).next_multiple_of(SECTOR_BYTES))?;
         file.read_exact_at(buffer, offset - start).at("read", Path::new("a decompressed image"))
     }
 }

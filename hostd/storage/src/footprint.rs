@@ -7,16 +7,18 @@ use crate::volumes::Layer;
 use crate::work::used_bytes;
 use crate::{PathContext, Result};
 
+const STAT_BLOCK_BYTES: u64 = 512;
+
 /// The space that a volume occupies. Holes in a file do not count.
 pub(crate) fn allocated(layer: &Layer) -> Result<u64> {
     let metadata = layer.path.metadata().at("measure", &layer.path)?;
-    if metadata.is_file() { Ok(metadata.blocks() * 512) } else { used_bytes(layer) }
+    if metadata.is_file() { Ok(metadata.blocks() * STAT_BLOCK_BYTES) } else { used_bytes(layer) }
 }
 
 /// The part of a file's length that occupies no space, because of holes or compression. 0 for a device.
 pub(crate) fn unallocated(layer: &Layer) -> Result<u64> {
     let metadata = layer.path.metadata().at("measure", &layer.path)?;
-    Ok(metadata.len().saturating_sub(metadata.blocks() * 512))
+    Ok(metadata.len().saturating_sub(metadata.blocks() * STAT_BLOCK_BYTES))
 }
 
 /// The data of the first layer for which the second has no space yet. `bytes` are the sizes of both.

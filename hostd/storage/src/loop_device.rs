@@ -19,6 +19,7 @@ const LO_FLAGS_DIRECT_IO: u32 = 16;
 const FAILING_WHOLE_WRITES: [rustix::fs::FsWord; 2] = [0xef53, 0x5846_5342];
 /// Another process can take a free device before it is configured.
 const MAX_ATTACH_ATTEMPTS: u32 = 100;
+const SECTOR_BYTES: u64 = 512;
 
 /// `struct loop_info64` of linux/loop.h.
 #[repr(C)]
@@ -75,7 +76,7 @@ impl LoopDevice {
         };
         let (backing, control_path) = (backing.at("open", path)?, Path::new("/dev/loop-control"));
         let control = File::open(control_path).at("open", control_path)?;
-        let info = LoopInfo::new(bytes.next_multiple_of(512), LO_FLAGS_AUTOCLEAR | direct_io);
+        let info = LoopInfo::new(bytes.next_multiple_of(SECTOR_BYTES), LO_FLAGS_AUTOCLEAR | direct_io);
         let config = LoopConfig { fd: backing.as_raw_fd() as u32, block_size: 0, info, reserved: [0; 8] };
         for _ in 0..MAX_ATTACH_ATTEMPTS {
             // SAFETY: the request has no argument.

@@ -19,6 +19,7 @@ const CRYPTSETUP: Program = Program { name: "cryptsetup", package: distro::Packa
 const KEY_DERIVATION: [&str; 2] = ["--pbkdf=pbkdf2", "--pbkdf-force-iterations=1000"];
 /// Unlike `-`, this can be read twice.
 const STANDARD_INPUT: &str = "/proc/self/fd/0";
+const SECTOR_BYTES: u64 = 512;
 
 /// Where a host gets the passphrases of encrypted volumes.
 pub trait DomainKeys: Send + Sync {
@@ -46,7 +47,7 @@ pub(crate) fn format(container: &Path, id: VolumeId, passphrase: &str) -> Result
     // Larger sectors would change the block size that a guest can use.
     command.args(["--type=luks2", "--cipher=aes-xts-plain64", "--key-size=512", "--sector-size=512"]);
     command.args(KEY_DERIVATION).args(["--luks2-metadata-size=16k", "--key-file", STANDARD_INPUT]);
-    command.arg(format!("--offset={}", id.header_bytes() / 512)).arg(format!("--uuid={id}")).arg(container);
+    command.arg(format!("--offset={}", id.header_bytes() / SECTOR_BYTES)).arg(format!("--uuid={id}")).arg(container);
     CRYPTSETUP.finish(&mut command).map(drop)
 }
 

@@ -16,6 +16,18 @@ const AREA_MAGIC: &[u8] = b" LVM2 x[5A%r0N*>";
 const METADATA_BYTES_MAX: u64 = 64 << 20;
 /// Valid metadata nests four sections deep.
 const DEPTH_MAX: usize = 8;
+const LABEL_SCAN_SECTORS: usize = 4;
+const LABEL_PV_HEADER_POINTER: usize = 20;
+const PV_UUID_BYTES: usize = 32;
+const PV_AREA_LIST_OFFSET: usize = 40;
+const PV_AREA_ENTRY_BYTES: usize = 16;
+const AREA_MAGIC_RANGE: std::ops::Range<usize> = 4..20;
+const AREA_SIZE_OFFSET: usize = 32;
+const TEXT_LOCATION_OFFSET: usize = 40;
+const TEXT_SIZE_OFFSET: usize = 48;
+const TEXT_CHECKSUM_OFFSET: usize = 56;
+const TEXT_FLAGS_OFFSET: usize = 60;
+const RAW_LOCN_IGNORED: u8 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
@@ -44,19 +56,19 @@ fn number(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 pub fn label(device: &Path) -> Result<Option<Label>> {
-    let start = DirectFile::open(device, false)?.read(0, 4 * SECTOR as usize)?;
+    let start = DirectFile::open(device, false)?.read(0, LABEL_SCAN_SECTORS * SECTOR as usize)?;
     let parse = |sector: &[u8]| {
-        let header = sector.get(number(sector, 20)? as u32 as usize..)?;
+        let header = sector.get(number(sector, LABEL_PV_HEADER_POINTER)? as u32 as usize..)?;
         // Two zero-terminated lists of (offset, size): data areas, then metadata areas.
-        let areas = header.get(40..)?.chunks(16).map_while(|area| number(area, 0));
+        let areas = header.get(PV_AREA_LIST_OFFSET..)?.chunks(PV_AREA_ENTRY_BYTES).map_while(|area| number(area, 0));
         let metadata = areas.skip_while(|offset| *offset != 0).nth(1).filter(|offset| *offset != 0);
-        Some(Label { id: String::from_utf8(header.get(..32)?.to_vec()).ok()?, metadata })
+        Some(Label { id: String::from_utf8(header.get(..PV_UUID_BYTES)?.to_vec()).ok()?, metadata })
     };
     Ok(start.chunks(SECTOR as usize).find(|sector| sector.starts_with(b"LABELONE")).and_then(parse))
 }
 
 fn is_ignored(area_header: &[u8]) -> bool {
-    area_header[60] & 1 == 1
+    area_header[TEXT_FLAGS_OFFSET] & RAW_LOCN_IGNORED != 0
 }
 
 /// Reads the newest metadata text from the ring buffer after the area header. oVirt stores metadata only on its first
@@ -64,8 +76,9 @@ fn is_ignored(area_header: &[u8]) -> bool {
 fn text(device: &Path, area: u64) -> Result<Option<String>> {
     let device = DirectFile::open(device, false)?;
     let header = device.read(area, SECTOR as usize)?;
-    let [ring_bytes, offset, len] = [32, 40, 48].map(|at| number(&header, at).unwrap_or(0));
-    if &header[4..20] != AREA_MAGIC
+    let [ring_bytes, offset, len] =
+        [AREA_SIZE_OFFSET, TEXT_LOCATION_OFFSET, TEXT_SIZE_OFFSET].map(|at| number(&header, at).unwrap_or(0));
+    if &header[AREA_MAGIC_RANGE] != AREA_MAGIC
         || is_ignored(&header)
         || !(1..=METADATA_BYTES_MAX).contains(&len)
         || offset >= ring_bytes
@@ -84,7 +97,8 @@ fn text(device: &Path, area: u64) -> Result<Option<String>> {
 pub(crate) fn is_unused(device: &Path, label: &Label) -> Result<bool> {
     let Some(area) = label.metadata else { return Ok(false) };
     let header = DirectFile::open(device, false)?.read(area, SECTOR as usize)?;
-    Ok(&header[4..20] == AREA_MAGIC && header[40..56].iter().all(|byte| *byte == 0))
+    Ok(&header[AREA_MAGIC_RANGE] == AREA_MAGIC
+        && header[TEXT_LOCATION_OFFSET..TEXT_CHECKSUM_OFFSET].iter().all(|byte| *byte == 0))
 }
 
 /// The name of the group that these devices belong to, and the ids of all its physical volumes.
@@ -101,7 +115,7 @@ pub(crate) fn is_in_ovirt_domain(device: &Path, label: &Label) -> Result<bool> {
     let Some(area) = label.metadata else { return Ok(false) };
     let header = DirectFile::open(device, false)?.read(area, SECTOR as usize)?;
     let has_tag = |(_, group): (String, Section)| group.list("tags").iter().any(|tag| tag == "RHAT_storage_domain");
-    Ok(&header[4..20] == AREA_MAGIC && is_ignored(&header)
+    Ok(&header[AREA_MAGIC_RANGE] == AREA_MAGIC && is_ignored(&header)
         || text(device, area)?.and_then(|text| parse(&text)).is_some_and(has_tag))
 }
 

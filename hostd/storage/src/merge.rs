@@ -33,6 +33,9 @@ const COPIED: u64 = 1 << 63;
 /// The header's count of internal snapshots, and the byte whose lowest bit marks the bitmaps of version 3 as valid.
 const SNAPSHOT_COUNT: std::ops::Range<usize> = 60..64;
 const AUTOCLEAR_LOW_BYTE: usize = 95;
+const SECTOR_BYTES: u64 = 512;
+const AUTOCLEAR_BITMAPS: u8 = 1;
+const COMPRESSED_DESCRIPTOR_BITS: u32 = 62;
 
 /// The merge of the first layer of a chain into the second. It may be interrupted and repeated.
 pub struct Merge<'a> {
@@ -108,7 +111,7 @@ impl<'a> Merge<'a> {
         let has_snapshots = first_block[SNAPSHOT_COUNT].iter().any(|byte| *byte != 0);
         match header.version {
             2 if has_snapshots && self.chain[0].virtual_bytes()? > header.size => qemu_img::upgrade(path, watch),
-            3 if first_block[AUTOCLEAR_LOW_BYTE] & 1 != 0 => qemu_img::remove_bitmaps(path, watch),
+            3 if first_block[AUTOCLEAR_LOW_BYTE] & AUTOCLEAR_BITMAPS != 0 => qemu_img::remove_bitmaps(path, watch),
             _ => Ok(()),
         }
     }
@@ -197,10 +200,10 @@ fn read_entries(file: &DirectFile, offset: u64, count: u64) -> Result<Vec<u64>> 
 
 /// The host clusters that hold the data of a compressed L2 entry.
 fn compressed_clusters(entry: u64, cluster_bits: u32) -> std::ops::RangeInclusive<u64> {
-    let offset_bits = 62 - (cluster_bits - 8);
+    let offset_bits = COMPRESSED_DESCRIPTOR_BITS - (cluster_bits - 8);
     let offset = entry & ((1 << offset_bits) - 1);
     let sectors = ((entry & (COMPRESSED - 1)) >> offset_bits) + 1;
-    offset >> cluster_bits..=((offset / 512 + sectors) * 512 - 1) >> cluster_bits
+    offset >> cluster_bits..=((offset / SECTOR_BYTES + sectors) * SECTOR_BYTES - 1) >> cluster_bits
 }
 
 /// Adds one to the refcount of each host cluster, durably.

@@ -33,6 +33,9 @@ const SLOT_BYTES: u64 = 16 * MIB;
 const SLOT_COUNT: u64 = 16;
 /// The maximum size of an inflated description.
 const DESCRIPTION_BYTES_MAX: u64 = 1 << 30;
+const MAGIC_AND_CRC_BYTES: usize = 12;
+const BODY_BYTES_MAX: u32 = 256 << 20;
+const LIST_ATTEMPTS: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
@@ -69,7 +72,7 @@ fn encode(head: Head, description: &Description, leases: &Leases) -> Result<Vec<
     DeflateEncoder::new(&plain[..], Compression::fast()).read_to_end(&mut body).at("deflate", context)?;
     let label = Label { head, as_of: leases.as_of, body_bytes: body.len() as u32, body_crc: crc32c::crc32c(&body) };
     let mut label_block = framed(&serde_json::to_vec(&label).at("encode", context)?);
-    label_block.resize(BLOCK - 12, 0);
+    label_block.resize(BLOCK - MAGIC_AND_CRC_BYTES, 0);
     Ok([MAGIC, &crc32c::crc32c(&label_block).to_le_bytes()[..], &label_block, &body].concat())
 }
 
@@ -96,7 +99,7 @@ impl Record {
 
     /// `None` if the body was not written completely.
     fn body(&self) -> Result<Option<(Description, Leases)>> {
-        let body = self.file.read(self.offset + BLOCK as u64, self.label.body_bytes.min(256 << 20) as usize)?;
+        let body = self.file.read(self.offset + BLOCK as u64, self.label.body_bytes.min(BODY_BYTES_MAX) as usize)?;
         if crc32c::crc32c(&body) != self.label.body_crc {
             return Ok(None);
         }
@@ -140,7 +143,7 @@ fn numbered_entries(dir: &Path) -> Result<Vec<(u64, PathBuf)>> {
 fn all(store: &Store) -> Result<Vec<Record>> {
     let mut found = Vec::new();
     // The metadata owner may replace all listed records before they are opened.
-    for _ in 0..3 {
+    for _ in 0..LIST_ATTEMPTS {
         let mut locations = Vec::new();
         match store.root() {
             Some(root) => {

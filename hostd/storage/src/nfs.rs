@@ -73,11 +73,11 @@ pub(crate) fn retry_as_ovirt_user(work: impl Fn() -> Result) -> Result {
     match work() {
         Err(error) if error.is(ErrorKind::PermissionDenied) => {
             let thread_capabilities = capabilities(None).at("read", Path::new("this thread's capabilities"))?;
-            let previous_ids = (setfsgid(Gid::from_raw(OVIRT_ID)), setfsuid(Uid::from_raw(OVIRT_ID)));
+            let (previous_gid, previous_uid) = (setfsgid(Gid::from_raw(OVIRT_ID)), setfsuid(Uid::from_raw(OVIRT_ID)));
             // `setfsuid` dropped the capabilities, but only root may traverse the path to the mount point.
             let result = set_capabilities(None, thread_capabilities).map_or(Err(error), |()| work());
-            setfsuid(previous_ids.1);
-            setfsgid(previous_ids.0);
+            setfsuid(previous_uid);
+            setfsgid(previous_gid);
             result
         }
         result => result,

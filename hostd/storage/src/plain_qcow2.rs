@@ -13,6 +13,14 @@ use crate::qemu_img::{self, MappedRange, Node, ProgressCallback};
 
 const CLUSTER_BYTES: usize = 64 << 10;
 const FEATURE_NAME_TABLE_EXTENSION: usize = 0x6803_f857;
+const VERSION: u32 = 3;
+const CLUSTER_BITS: u32 = 16;
+const REFCOUNT_ORDER: u32 = 4;
+const HEADER_LENGTH_FIELD: usize = 100;
+const HEADER_BYTES_MAX: usize = 112;
+const BACKING_FILE_FIELDS: std::ops::Range<usize> = 8..20;
+const CRYPT_METHOD_FIELD: std::ops::Range<usize> = 32..36;
+const SNAPSHOT_AND_FEATURE_FIELDS: std::ops::Range<usize> = 60..96;
 
 /// `map` is that of the whole image, and `bytes` the length of its file.
 pub(crate) fn is_plain(path: &Path, bytes: u64, map: &[MappedRange], watch: ProgressCallback<'_>) -> Result<bool> {
@@ -20,7 +28,7 @@ pub(crate) fn is_plain(path: &Path, bytes: u64, map: &[MappedRange], watch: Prog
     let first_cluster = file.read(0, CLUSTER_BYTES)?;
     let Ok(header) = header::parse(path, &first_cluster, bytes) else { return Ok(false) };
     // Compressed data has no offset. Zeros that have one are preallocated, and a conversion frees them.
-    if (header.version, header.cluster_bits, header.refcount_order) != (3, 16, 4)
+    if (header.version, header.cluster_bits, header.refcount_order) != (VERSION, CLUSTER_BITS, REFCOUNT_ORDER)
         // The check accepts a last table that is cut short, and the VMM does not.
         || !bytes.is_multiple_of(CLUSTER_BYTES as u64)
         || !has_no_options(&first_cluster)
@@ -45,7 +53,7 @@ fn has_no_options(first_cluster: &[u8]) -> bool {
     let u32_at =
         |at: usize| first_cluster.get(at..).and_then(<[u8]>::first_chunk).map(|it| u32::from_be_bytes(*it) as usize);
     let only_feature_names = || {
-        let first_extension = u32_at(100).filter(|header_bytes| *header_bytes <= 112)?;
+        let first_extension = u32_at(HEADER_LENGTH_FIELD).filter(|header_bytes| *header_bytes <= HEADER_BYTES_MAX)?;
         let end_marker = if u32_at(first_extension)? == FEATURE_NAME_TABLE_EXTENSION {
             first_extension + 8 + u32_at(first_extension + 4)?
         } else {
@@ -54,6 +62,9 @@ fn has_no_options(first_cluster: &[u8]) -> bool {
         Some(u32_at(end_marker)? == 0)
     };
     // The backing file; encryption; snapshots and the three sets of feature bits.
-    [8..20, 32..36, 60..96].into_iter().flat_map(|fields| &first_cluster[fields]).all(|byte| *byte == 0)
+    [BACKING_FILE_FIELDS, CRYPT_METHOD_FIELD, SNAPSHOT_AND_FEATURE_FIELDS]
+        .into_iter()
+        .flat_map(|fields| &first_cluster[fields])
+        .all(|byte| *byte == 0)
         && only_feature_names() == Some(true)
 }

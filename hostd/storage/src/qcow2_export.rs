@@ -22,6 +22,15 @@ const REFCOUNTS_PER_BLOCK: u64 = CLUSTER_BYTES / 2;
 /// Marks a table entry whose cluster has a refcount of 1.
 const COPIED: u64 = 1 << 63;
 const CHUNK_CLUSTERS: u64 = 64;
+const VERSION_FIELD: usize = 4;
+const CLUSTER_BITS_FIELD: usize = 20;
+const SIZE_FIELD: usize = 24;
+const L1_SIZE_FIELD: usize = 36;
+const L1_TABLE_OFFSET_FIELD: usize = 40;
+const REFCOUNT_TABLE_OFFSET_FIELD: usize = 48;
+const REFCOUNT_TABLE_CLUSTERS_FIELD: usize = 56;
+const REFCOUNT_ORDER_FIELD: usize = 96;
+const HEADER_LENGTH_FIELD: usize = 100;
 
 /// Consecutive clusters of the disk that hold data.
 struct Run {
@@ -156,15 +165,15 @@ impl Qcow2Export {
         let mut header = vec![0; HEADER_BYTES as usize];
         let mut set = |at: usize, field: &[u8]| header[at..at + field.len()].copy_from_slice(field);
         set(0, &MAGIC);
-        set(4, &3u32.to_be_bytes());
-        set(20, &CLUSTER_BITS.to_be_bytes());
-        set(24, &self.disk_bytes.to_be_bytes());
-        set(36, &(l1_entries(self.disk_bytes) as u32).to_be_bytes());
-        set(40, &CLUSTER_BYTES.to_be_bytes());
-        set(48, &(self.refcount_table * CLUSTER_BYTES).to_be_bytes());
-        set(56, &((self.refcount_blocks.start - self.refcount_table) as u32).to_be_bytes());
-        set(96, &REFCOUNT_ORDER.to_be_bytes());
-        set(100, &HEADER_BYTES.to_be_bytes());
+        set(VERSION_FIELD, &3u32.to_be_bytes());
+        set(CLUSTER_BITS_FIELD, &CLUSTER_BITS.to_be_bytes());
+        set(SIZE_FIELD, &self.disk_bytes.to_be_bytes());
+        set(L1_SIZE_FIELD, &(l1_entries(self.disk_bytes) as u32).to_be_bytes());
+        set(L1_TABLE_OFFSET_FIELD, &CLUSTER_BYTES.to_be_bytes());
+        set(REFCOUNT_TABLE_OFFSET_FIELD, &(self.refcount_table * CLUSTER_BYTES).to_be_bytes());
+        set(REFCOUNT_TABLE_CLUSTERS_FIELD, &((self.refcount_blocks.start - self.refcount_table) as u32).to_be_bytes());
+        set(REFCOUNT_ORDER_FIELD, &REFCOUNT_ORDER.to_be_bytes());
+        set(HEADER_LENGTH_FIELD, &HEADER_BYTES.to_be_bytes());
         header
     }
 }

@@ -29,6 +29,8 @@ const QEMU_IMG: Program = Program { name: "qemu-img", package: distro::Package::
 const QEMU_IO: Program = Program { name: "qemu-io", package: distro::Package::QemuImg };
 /// A header can declare tables of any size.
 const MEMORY_BYTES_MAX: u64 = 4 << 30;
+const SECTOR_BYTES: u64 = 512;
+const PROGRESS_TAIL_BYTES: usize = 40;
 
 /// Progress callback, from 0 to 1. An error aborts the operation.
 pub(crate) type ProgressCallback<'a> = &'a dyn Fn(f64) -> Result;
@@ -75,7 +77,7 @@ impl Node {
     /// The first `bytes` of a file or device, as raw data.
     pub(crate) fn start_of(path: &Path, bytes: u64) -> Node {
         let mut node = Node::single(path, "raw");
-        node.options["size"] = bytes.next_multiple_of(512).into();
+        node.options["size"] = bytes.next_multiple_of(SECTOR_BYTES).into();
         node
     }
 
@@ -124,7 +126,8 @@ fn run_program(
     let broker =
         confinement::confine(command, readable_paths, writable_paths).map_err(|error| program.failed(error))?;
     let on_output = |stdout: &[u8]| {
-        let output_tail = String::from_utf8_lossy(&stdout[stdout.len().saturating_sub(40)..]).into_owned();
+        let output_tail =
+            String::from_utf8_lossy(&stdout[stdout.len().saturating_sub(PROGRESS_TAIL_BYTES)..]).into_owned();
         let percent =
             output_tail.rsplit_once("/100%").and_then(|(before, _)| before.rsplit_once('(')?.1.parse::<f64>().ok());
         watch(percent.unwrap_or(0.0) / 100.0)
@@ -218,8 +221,8 @@ pub(crate) fn map(node: &Node, start: u64, length: u64, watch: ProgressCallback<
     query(&["map", "--start-offset", &start.to_string(), "--max-length", &length.to_string()], node, watch)
 }
 
-fn backing_arguments(parent: (VolumeId, DiskFormat)) -> [String; 5] {
-    ["-u", "-b", &parent.0.to_string(), "-F", driver(parent.1)].map(str::to_owned)
+fn backing_arguments((parent, format): (VolumeId, DiskFormat)) -> [String; 5] {
+    ["-u", "-b", &parent.to_string(), "-F", driver(format)].map(str::to_owned)
 }
 
 /// Creates an empty qcow2 image in an existing file or device.

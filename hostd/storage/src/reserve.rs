@@ -17,6 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LOW_SPACE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How far above the reserve a job stops that cannot finish: more than it writes until its qemu-img is killed.
 const MARGIN_BYTES: u64 = 256 * MIB;
+const STAT_BLOCK_BYTES: u64 = 512;
 
 pub struct Reserve {
     store: Arc<Store>,
@@ -43,7 +44,7 @@ impl Reserve {
     pub(crate) fn monitor(self, volume: VolumeId, needed_bytes: u64) -> Result<Monitor> {
         let file = self.store.file(volume).ok_or(Error::Interrupted)?;
         let (store, reserved_bytes, path) = (self.store.clone(), self.reserved_bytes, file.clone());
-        let allocated = move || path.metadata().map_or(0, |it| it.blocks() * 512);
+        let allocated = move || path.metadata().map_or(0, |it| it.blocks() * STAT_BLOCK_BYTES);
         let (initially_allocated, latest_sample) = (allocated(), Arc::new(Mutex::new((self.free_bytes, needed_bytes))));
         let weak_latest = Arc::downgrade(&latest_sample);
         let poll = move || {

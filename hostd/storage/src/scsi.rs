@@ -24,6 +24,10 @@ const TASK_SET_FULL: u8 = 0x28;
 pub(crate) const NOT_READY: u8 = 0x02;
 pub(crate) const ILLEGAL_REQUEST: u8 = 0x05;
 pub(crate) const UNIT_ATTENTION: u8 = 0x06;
+const RESPONSE_CODE_MASK: u8 = 0x7f;
+const DESCRIPTOR_FORMAT_SENSE: u8 = 0x72;
+const SENSE_KEY_MASK: u8 = 0x0f;
+const SENSE_BUFFER_BYTES: usize = 96;
 
 const TIMEOUT_MS: u32 = 20_000;
 const SG_DXFER_NONE: i32 = -1;
@@ -57,8 +61,9 @@ pub(crate) struct Response {
 impl Response {
     /// The sense key, ASC and ASCQ, from the fixed or the descriptor format.
     pub(crate) fn sense_code(&self) -> Option<(u8, u8, u8)> {
-        let [key, asc, ascq] = if self.sense.first()? & 0x7f >= 0x72 { [1, 2, 3] } else { [2, 12, 13] };
-        let code = (self.sense.get(key)? & 0x0f, *self.sense.get(asc)?, *self.sense.get(ascq)?);
+        let [key, asc, ascq] =
+            if self.sense.first()? & RESPONSE_CODE_MASK >= DESCRIPTOR_FORMAT_SENSE { [1, 2, 3] } else { [2, 12, 13] };
+        let code = (self.sense.get(key)? & SENSE_KEY_MASK, *self.sense.get(asc)?, *self.sense.get(ascq)?);
         (self.status == CHECK_CONDITION).then_some(code)
     }
 }
@@ -113,7 +118,7 @@ impl ScsiPath for BlockDevice {
             Transfer::In(bytes) => (SG_DXFER_FROM_DEV, vec![0; bytes]),
             Transfer::Out(bytes) => (SG_DXFER_TO_DEV, bytes.to_vec()),
         };
-        let mut sense = vec![0; 96];
+        let mut sense = vec![0; SENSE_BUFFER_BYTES];
         let mut header = SgIoHeader {
             interface_id: i32::from(b'S'),
             dxfer_direction: if data.is_empty() { SG_DXFER_NONE } else { direction },

@@ -13,6 +13,7 @@ use crate::direct::{self, DirectFile};
 use crate::{PathContext, Result};
 
 const CHUNK_BYTES: u64 = 4 << 20;
+const SECTOR_BYTES: u64 = 512;
 
 pub struct StagedWriter {
     /// Keeps the image out of the page cache of a host that runs guests.
@@ -74,8 +75,8 @@ impl StagedWriter {
 
     /// The last sector of a device would otherwise keep data of the previous owner.
     fn pad(&self, end: u64) -> Result {
-        let len = if end == self.bytes { end.next_multiple_of(512) - end } else { 0 };
-        self.buffered.write_all_at(&[0; 512][..len as usize], end).at("write", &self.path)
+        let len = if end == self.bytes { end.next_multiple_of(SECTOR_BYTES) - end } else { 0 };
+        self.buffered.write_all_at(&[0; SECTOR_BYTES as usize][..len as usize], end).at("write", &self.path)
     }
 
     pub fn sync(&self) -> Result {

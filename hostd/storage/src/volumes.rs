@@ -22,6 +22,7 @@ use crate::{Error, PathContext, Result, metadata};
 
 /// The offset of the big-endian virtual size in a qcow2 header.
 const QCOW2_SIZE_OFFSET: u64 = 24;
+const LINK_GRACE_SECONDS: u64 = 60;
 
 /// A volume's path and format on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -269,7 +270,7 @@ impl Volumes {
             let is_old = link
                 .symlink_metadata()
                 .and_then(|it| it.modified())
-                .is_ok_and(|at| at.elapsed().is_ok_and(|age| age.as_secs() > 60));
+                .is_ok_and(|at| at.elapsed().is_ok_and(|age| age.as_secs() > LINK_GRACE_SECONDS));
             let is_unmapped = fs::read_link(&link).is_ok_and(|target| target.starts_with("/dev") && !target.exists());
             if is_unmapped || is_old && name.parse().is_ok_and(|id| !state.volumes.contains(&id)) {
                 let _ = fs::remove_file(link);

@@ -34,6 +34,10 @@ use crate::{Error, PathContext, Result, footprint, store};
 const SYSPREP: Program = Program { name: "virt-sysprep", package: distro::Package::VirtSysprep };
 /// The bytes written between two permit checks.
 const CHUNK_BYTES: u64 = 8 * MIB;
+const SECTOR_BYTES: u64 = 512;
+const STAT_BLOCK_BYTES: u64 = 512;
+const HEADER_READ_BYTES: usize = 64 << 10;
+const SYSPREP_HEADROOM_BYTES: u64 = 256 * MIB;
 
 /// An attempt's interface to the log.
 pub trait Permit {
@@ -246,7 +250,7 @@ impl Work<'_> {
         let layer = self.volumes.backing_layer(&self.permit.state(), parent, &self.volume(parent)?)?;
         let is_raw_device = layer.format == DiskFormat::Raw && !layer.path.is_file();
         let parent_bytes = if is_raw_device { 0 } else { layer.virtual_bytes()? };
-        let bytes = self.volume(id)?.bytes.max(parent_bytes.min(StoredDisk::MAX_BYTES).next_multiple_of(512));
+        let bytes = self.volume(id)?.bytes.max(parent_bytes.min(StoredDisk::MAX_BYTES).next_multiple_of(SECTOR_BYTES));
         direct::sync(&self.create(id, bytes, 0)?.path).map(|()| bytes)
     }
 
@@ -297,7 +301,7 @@ impl Work<'_> {
     /// Fills a new volume with the guest-visible data of `from`. Returns its size.
     fn fill(&self, from: &Node, id: VolumeId) -> Result<u64> {
         let (volume, size) = (self.volume(id)?, qemu_img::info(from, &self.watch(0))?.virtual_size);
-        let bytes = size.max(volume.bytes).next_multiple_of(512);
+        let bytes = size.max(volume.bytes).next_multiple_of(SECTOR_BYTES);
         if bytes == 0 || bytes > StoredDisk::MAX_BYTES {
             return reject(format!("the image has an invalid virtual size of {}", format_size(bytes)));
         }
@@ -309,7 +313,7 @@ impl Work<'_> {
         };
         // Finding the zeros on a device requires reading all of it, so such a source is only monitored.
         let files = from.files().iter().filter_map(|file| file.metadata().ok());
-        let bound = files.map(|file| file.blocks() * 512).sum::<u64>().max(1);
+        let bound = files.map(|file| file.blocks() * STAT_BLOCK_BYTES).sum::<u64>().max(1);
         let watch = self.watch_space(id, size, bound, || Ok(qemu_img::measure(from, &self.watch(0))?.min(bound)))?;
         let layer = self.create(id, bytes, written)?;
         qemu_img::convert(from, &Node::chain(std::slice::from_ref(&layer)), is_thin || !self.is_device(id)?, &watch)?;
@@ -347,7 +351,7 @@ impl Work<'_> {
     pub fn copy_layer(&self, from: VolumeId, to: VolumeId) -> Result {
         let (source, volume) = (self.volumes.layer(from, &self.volume(from)?)?, self.volume(to)?);
         self.check_sectors(volume.disk, volume.domain)?;
-        let used = used_bytes(&source)?.next_multiple_of(512);
+        let used = used_bytes(&source)?.next_multiple_of(SECTOR_BYTES);
         let allocated = footprint::allocated(&source)?;
         let watch = self.watch_space(to, used, allocated, || Ok(allocated))?;
         let target = match volume.allocation {
@@ -470,7 +474,7 @@ impl Work<'_> {
         command.args(["--quiet", "--hostname", "localhost", "--truncate", "/etc/machine-id"]);
         for id in ids {
             if self.is_block(&self.volume(*id)?)? {
-                self.permit.grow(*id, self.used(*id)? + 256 * MIB)?;
+                self.permit.grow(*id, self.used(*id)? + SYSPREP_HEADROOM_BYTES)?;
             }
             let state = self.permit.state();
             let layer = self.volumes.layer(*id, full_chain(&state, *id)?[0].1)?;
@@ -499,7 +503,7 @@ impl Work<'_> {
 }
 
 fn read_header(path: &Path, file: &DirectFile) -> Result<header::Header> {
-    header::parse(path, &file.read(0, 64 << 10)?, file.bytes()?).map_err(|why| Error::Refused(why.to_string()))
+    header::parse(path, &file.read(0, HEADER_READ_BYTES)?, file.bytes()?).map_err(|why| Error::Refused(why.to_string()))
 }
 
 /// The appliance's QEMU is still root when it opens the files that a header names. The parser rejects a data file.

@@ -9,6 +9,11 @@ use crate::import::native;
 
 /// The archive member with the UEFI variables and the TPM's state.
 pub const VARIABLES_FILE: &str = "efivars.raw";
+const RESOURCE_CPU: &str = "3";
+const RESOURCE_MEMORY: &str = "4";
+const RESOURCE_ETHERNET: &str = "10";
+const RESOURCE_DISK: &str = "17";
+const RESOURCE_STORAGE_CONTROLLER: &str = "20";
 
 /// What the OVA of a VM contains.
 pub struct Contents<'a> {
@@ -90,8 +95,12 @@ fn envelope(contents: &Contents<'_>, sizes: &[DiskSizes], definition: &str) -> S
         items.push(format!("<Item>{fields}</Item>"));
         number
     };
-    item("3", "processors", &[("VirtualQuantity", &spec.vcpus.to_string())]);
-    item("4", "memory", &[("AllocationUnits", "byte * 2^20"), ("VirtualQuantity", &spec.memory_mib.to_string())]);
+    item(RESOURCE_CPU, "processors", &[("VirtualQuantity", &spec.vcpus.to_string())]);
+    item(
+        RESOURCE_MEMORY,
+        "memory",
+        &[("AllocationUnits", "byte * 2^20"), ("VirtualQuantity", &spec.memory_mib.to_string())],
+    );
     for (ExportedDisk { file, device, .. }, DiskSizes { capacity: bytes, file: size }) in
         contents.disks.iter().zip(sizes)
     {
@@ -104,9 +113,9 @@ fn envelope(contents: &Contents<'_>, sizes: &[DiskSizes], definition: &str) -> S
             DiskBus::Scsi => "VirtioSCSI",
             DiskBus::Sata => "AHCI",
         };
-        let controller = item("20", "controller", &[("ResourceSubType", model)]);
+        let controller = item(RESOURCE_STORAGE_CONTROLLER, "controller", &[("ResourceSubType", model)]);
         item(
-            "17",
+            RESOURCE_DISK,
             file,
             &[("AddressOnParent", "0"), ("HostResource", &format!("ovf:/disk/{file}")), ("Parent", &controller)],
         );
@@ -118,7 +127,7 @@ fn envelope(contents: &Contents<'_>, sizes: &[DiskSizes], definition: &str) -> S
         // VMware's spelling.
         let model = if nic.model == NicModel::E1000e { "E1000e" } else { "virtio" };
         item(
-            "10",
+            RESOURCE_ETHERNET,
             &nic.id,
             &[
                 ("Address", &nic.mac_of(vm.id).to_string()),

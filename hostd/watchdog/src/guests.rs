@@ -29,6 +29,7 @@ const POLL_AGE_NS: u64 = 3_000_000_000;
 const RENEWAL_TIMEOUT_NS: u64 = 1_000_000_000;
 /// In the flags of `/proc/PID/stat`.
 const PF_EXITING: u32 = 4;
+const STAT_FLAGS_INDEX_AFTER_COMM: usize = 6;
 
 /// Nanoseconds of `CLOCK_BOOTTIME`, the clock of leases.
 pub fn now_ns() -> u64 {
@@ -279,7 +280,9 @@ fn peer_pid(stream: &UnixStream) -> Option<i32> {
 async fn is_exiting(pid: Option<i32>) -> bool {
     let Some(pid) = pid else { return false };
     let stat = tokio::fs::read_to_string(format!("/proc/{pid}/stat")).await.unwrap_or_default();
-    let flags = stat.rsplit_once(')').and_then(|(_, fields)| fields.split_whitespace().nth(6)?.parse::<u32>().ok());
+    let flags = stat
+        .rsplit_once(')')
+        .and_then(|(_, fields)| fields.split_whitespace().nth(STAT_FLAGS_INDEX_AFTER_COMM)?.parse::<u32>().ok());
     flags.is_some_and(|flags| flags & PF_EXITING != 0)
 }
 

@@ -28,6 +28,9 @@ pub const POKE: u8 = 3;
 pub const EVENT: u8 = 4;
 /// First target-specific tag.
 pub const OWN: u8 = 5;
+const DESCRIPTOR_BYTES: u64 = 16;
+const RING_INDEX_OFFSET: u64 = 2;
+const RING_ENTRIES_OFFSET: u64 = 4;
 
 /// Flags of a chain's form.
 pub const INDIRECT: u8 = 1;
@@ -190,7 +193,7 @@ impl Guest {
                 let ring = &self.rings[queue];
                 let (base, size) = (ring.base, ring.size);
                 self.put_u16(base + AVAIL_OFFSET, fields.u16());
-                self.put_u16(base + AVAIL_OFFSET + 4 + 2 * u64::from(size), fields.u16());
+                self.put_u16(base + AVAIL_OFFSET + RING_ENTRIES_OFFSET + 2 * u64::from(size), fields.u16());
             }
         }
         true
@@ -210,7 +213,7 @@ impl Guest {
     pub fn chain(&mut self, queue: usize, head: Option<u8>, chain_flags: u8, buffers: &[Buffer]) {
         // Indirect tables use the space between the rings and the buffers.
         let tables = RINGS_BASE + self.rings.len() as u64 * RING_STRIDE;
-        let table_entries = ((BUFFERS_BASE - tables) / 16) as usize;
+        let table_entries = ((BUFFERS_BASE - tables) / DESCRIPTOR_BYTES) as usize;
         let ring = &mut self.rings[queue];
         let (base, size) = (ring.base, ring.size);
         let head = head.map_or(ring.next_descriptor, u16::from) % size;
@@ -220,7 +223,7 @@ impl Guest {
         if indirect {
             // Tables are allocated sequentially and wrap around, so a new table may overwrite one that the device has
             // not read.
-            let bytes = count as u64 * 16;
+            let bytes = count as u64 * DESCRIPTOR_BYTES;
             if tables + ring.next_table + bytes > BUFFERS_BASE {
                 ring.next_table = 0;
             }
@@ -243,12 +246,12 @@ impl Guest {
             } else if is_last && chain_flags & LOOP != 0 {
                 next = index(0);
             }
-            self.descriptor(table + u64::from(index(nth)) * 16, buffer, flags, next);
+            self.descriptor(table + u64::from(index(nth)) * DESCRIPTOR_BYTES, buffer, flags, next);
         }
         if indirect {
-            let len = count as u32 * 16;
+            let len = count as u32 * DESCRIPTOR_BYTES as u32;
             let buffer = Buffer { address: table, len, write: false };
-            self.descriptor(base + u64::from(head) * 16, &buffer, INDIRECT_FLAG, 0);
+            self.descriptor(base + u64::from(head) * DESCRIPTOR_BYTES, &buffer, INDIRECT_FLAG, 0);
         }
         if chain_flags & NOT_OFFERED == 0 {
             self.offer(queue, head);
@@ -273,7 +276,7 @@ impl Guest {
 
     pub fn offer(&mut self, queue: usize, head: u16) {
         let ring = &mut self.rings[queue];
-        let slot_address = ring.base + AVAIL_OFFSET + 4 + u64::from(ring.avail % ring.size) * 2;
+        let slot_address = ring.base + AVAIL_OFFSET + RING_ENTRIES_OFFSET + u64::from(ring.avail % ring.size) * 2;
         ring.avail = ring.avail.wrapping_add(1);
         self.put_u16(slot_address, head);
         self.publish_avail(queue);
@@ -281,7 +284,7 @@ impl Guest {
 
     fn publish_avail(&self, queue: usize) {
         let ring = &self.rings[queue];
-        self.put_u16(ring.base + AVAIL_OFFSET + 2, ring.avail);
+        self.put_u16(ring.base + AVAIL_OFFSET + RING_INDEX_OFFSET, ring.avail);
     }
 
     /// Runs device code and checks that it wrote only to used rings and writable buffers.
@@ -342,7 +345,7 @@ impl Guest {
             ring.size
         );
         let used_index: u16 =
-            self.memory.read_obj(GuestAddress(ring.base + USED_OFFSET + 2)).expect("rings are memory");
+            self.memory.read_obj(GuestAddress(ring.base + USED_OFFSET + RING_INDEX_OFFSET)).expect("rings are memory");
         assert_eq!(used_index, position.next_used, "the used index matches the device's count");
     }
 

@@ -3,6 +3,15 @@
 pub const CLUSTER: usize = 512;
 pub const CLUSTERS: usize = 6;
 pub const DISK_BYTES: u64 = 16 << 10;
+const VERSION_FIELD: usize = 4;
+const CLUSTER_BITS_FIELD: usize = 20;
+const SIZE_FIELD: usize = 24;
+const L1_SIZE_FIELD: usize = 36;
+const L1_TABLE_OFFSET_FIELD: usize = 40;
+const REFCOUNT_TABLE_OFFSET_FIELD: usize = 48;
+const REFCOUNT_TABLE_CLUSTERS_FIELD: usize = 56;
+const REFCOUNT_ORDER_FIELD: usize = 96;
+const HEADER_LENGTH_FIELD: usize = 100;
 
 const REFCOUNT_TABLE: u64 = 1;
 const REFCOUNT_BLOCK: u64 = 2;
@@ -16,15 +25,15 @@ pub fn image() -> Vec<u8> {
     let mut bytes = vec![0; CLUSTER * CLUSTERS];
     let offset = |cluster: u64| cluster * CLUSTER as u64;
     put(&mut bytes, 0, b"QFI\xfb");
-    put(&mut bytes, 4, &3u32.to_be_bytes());
-    put(&mut bytes, 20, &CLUSTER.ilog2().to_be_bytes());
-    put(&mut bytes, 24, &DISK_BYTES.to_be_bytes());
-    put(&mut bytes, 36, &1u32.to_be_bytes());
-    put(&mut bytes, 40, &offset(L1).to_be_bytes());
-    put(&mut bytes, 48, &offset(REFCOUNT_TABLE).to_be_bytes());
-    put(&mut bytes, 56, &1u32.to_be_bytes());
-    put(&mut bytes, 96, &4u32.to_be_bytes());
-    put(&mut bytes, 100, &104u32.to_be_bytes());
+    put(&mut bytes, VERSION_FIELD, &3u32.to_be_bytes());
+    put(&mut bytes, CLUSTER_BITS_FIELD, &CLUSTER.ilog2().to_be_bytes());
+    put(&mut bytes, SIZE_FIELD, &DISK_BYTES.to_be_bytes());
+    put(&mut bytes, L1_SIZE_FIELD, &1u32.to_be_bytes());
+    put(&mut bytes, L1_TABLE_OFFSET_FIELD, &offset(L1).to_be_bytes());
+    put(&mut bytes, REFCOUNT_TABLE_OFFSET_FIELD, &offset(REFCOUNT_TABLE).to_be_bytes());
+    put(&mut bytes, REFCOUNT_TABLE_CLUSTERS_FIELD, &1u32.to_be_bytes());
+    put(&mut bytes, REFCOUNT_ORDER_FIELD, &4u32.to_be_bytes());
+    put(&mut bytes, HEADER_LENGTH_FIELD, &104u32.to_be_bytes());
     put(&mut bytes, CLUSTER, &offset(REFCOUNT_BLOCK).to_be_bytes());
     for cluster in 0..CLUSTERS {
         put(&mut bytes, 2 * CLUSTER + cluster * 2, &1u16.to_be_bytes());

@@ -16,6 +16,7 @@ use crate::fields::Fields;
 
 /// Smaller than any real guest, so that all memory can be compared.
 pub const MEMORY_BYTES: u64 = 256 << 10;
+const PAGES_FRAME_KIND: u32 = 6;
 
 /// The fixture of the VMM's tests, which has every device.
 static FIXTURE_FILE: &[u8] = include_bytes!("../../../vmm/tests/fixtures/saved/format-1.saved");
@@ -69,7 +70,7 @@ pub fn frame(kind: u32, sequence: u32, body: &[u8]) -> Vec<u8> {
 pub fn pages_frame(sequence: u32, run: [u64; 2], pages: &[u8]) -> Vec<u8> {
     let checksum = xxhash_rust::xxh64::xxh64(pages, 0);
     let head: Vec<u8> = [run[0], run[1], checksum].into_iter().flat_map(u64::to_le_bytes).collect();
-    frame_of(6, sequence, &head, pages)
+    frame_of(PAGES_FRAME_KIND, sequence, &head, pages)
 }
 
 /// The frame checksum covers `body`, but not `rest`.

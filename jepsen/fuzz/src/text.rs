@@ -2,6 +2,9 @@
 
 use libfuzzer_sys::fuzzer_mutate;
 
+const LCG_MULTIPLIER: u64 = 6_364_136_223_846_793_005;
+const LCG_INCREMENT: u64 = 1_442_695_040_888_963_407;
+
 /// Integer boundaries, characters whose length changes with their case, and characters that a shell interprets.
 const EXTREMES: &str = "0 1 -1 255 256 65535 65536 2147483647 -2147483648 4294967295 4294967296 9223372036854775807 \
                         -9223372036854775808 18446744073709551615 1e308 NaN \u{130} \u{212a} \u{d55c} ../.. a;b `a`";
@@ -11,7 +14,7 @@ pub fn mutate(data: &mut [u8], size: usize, max_size: usize, seed: u32, dictiona
     let mut state = u64::from(seed);
     let mut random_below = |end: usize| {
         // Knuth's MMIX generator.
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        state = state.wrapping_mul(LCG_MULTIPLIER).wrapping_add(LCG_INCREMENT);
         (state >> 33) as usize % end.max(1)
     };
     let (text, at) = (&data[..size], random_below(size));

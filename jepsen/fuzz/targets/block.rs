@@ -39,6 +39,14 @@ const STATE: u8 = OWN + 9;
 /// Truncates a raw disk's file: size in KiB.
 const SHORTEN: u8 = OWN + 10;
 const TAG_COUNT: u8 = OWN + 11;
+const SHAPE_QCOW2: u8 = 1;
+const SHAPE_READ_ONLY: u8 = 2;
+const SHAPE_4K_BLOCKS: u8 = 4;
+const SHAPE_DIRECT_IO: u8 = 32;
+const SHAPE_EVENT_IDX: u8 = 64;
+const SHAPE_WRITE_THROUGH: u8 = 128;
+const VIRTIO_BLK_T_DISCARD: u32 = 11;
+const VIRTIO_BLK_T_WRITE_ZEROES: u32 = 13;
 
 const RAW_BYTES: u64 = 64 << 10;
 const HEADER_BYTES: u32 = 16;
@@ -88,7 +96,7 @@ impl Medium for SharedFile {
 
 impl Disk {
     fn new(shape: u8, mut settings: Fields) -> Self {
-        let is_image = shape & 1 != 0;
+        let is_image = shape & SHAPE_QCOW2 != 0;
         let on_error = [OnError::Stop, OnError::Report, OnError::Ignore, OnError::Enospc];
         let limit = settings.u8();
         let rate_limit = (limit != 0).then(|| RateLimit {
@@ -99,9 +107,9 @@ impl Disk {
         let config = BlockConfig {
             name: "vda".into(),
             path: "/disk".into(),
-            read_only: shape & 2 != 0,
+            read_only: shape & SHAPE_READ_ONLY != 0,
             serial: "disk-0001".into(),
-            block_size: if shape & 4 != 0 { BlockSize::B4096 } else { BlockSize::B512 },
+            block_size: if shape & SHAPE_4K_BLOCKS != 0 { BlockSize::B4096 } else { BlockSize::B512 },
             discard: Discard::Unmap,
             format: if is_image { DiskFormat::Qcow2 } else { DiskFormat::Raw },
             backing: Vec::new(),
@@ -117,11 +125,11 @@ impl Disk {
             (Arc::new(SharedFile(Arc::clone(&file))), RAW_BYTES, Some(file))
         };
         let geometry = Geometry::new(&config, bytes);
-        let direct = (shape & 32 != 0 && !is_image).then_some(512);
+        let direct = (shape & SHAPE_DIRECT_IO != 0 && !is_image).then_some(512);
         let (gate, script) = (DiskGate::new(), SharedScript::default());
         let engine = Engine::new(&config, geometry.clone(), Arc::clone(&gate), Arc::new(BlockMetrics::default()));
-        let guest = Guest::new(&[QUEUE_SIZE], shape & 64 != 0);
-        let write_through = shape & 128 != 0;
+        let guest = Guest::new(&[QUEUE_SIZE], shape & SHAPE_EVENT_IDX != 0);
+        let write_through = shape & SHAPE_WRITE_THROUGH != 0;
         let (now, needs_reset) = (Duration::ZERO, false);
         let mut disk = Self {
             guest,
@@ -256,7 +264,7 @@ impl Disk {
     }
 
     fn range(&mut self, mut fields: Fields) {
-        let kind = if fields.u8() & 1 == 0 { 11 } else { 13 };
+        let kind = if fields.u8() & 1 == 0 { VIRTIO_BLK_T_DISCARD } else { VIRTIO_BLK_T_WRITE_ZEROES };
         let (sector, count, flags) = (u64::from(fields.u16()), u32::from(fields.u16()), u32::from(fields.u8()));
         let mut range = Vec::new();
         range.extend(sector.to_le_bytes());

@@ -8,6 +8,13 @@ use fuzz::keep_accepted_samples;
 use libfuzzer_sys::fuzz_target;
 use netd::fuzzing;
 
+const XID: std::ops::Range<usize> = 4..8;
+const YIADDR: std::ops::Range<usize> = 16..20;
+const CHADDR: std::ops::Range<usize> = 28..34;
+const NEXT_HEADER_OFFSET: usize = 20;
+const OPTION_IA_NA: u8 = 3;
+const OPTION_IAADDR: u8 = 5;
+
 const NIC_MAC: [u8; 6] = [0x52, 0x54, 0, 0, 0, 4];
 const UDP: u8 = 17;
 const ICMPV6: u8 = 58;
@@ -27,8 +34,8 @@ fn check_ipv4(request: &[u8]) -> bool {
     assert!(request[28..33] == NIC_MAC[..5] && (2..=6).contains(&request[33]), "only a known NIC gets a reply");
     let nic_address = [10, 1, 16, request[33]];
     assert!([nic_address, [255; 4]].contains(&destination.ip().octets()), "no other guest is addressed");
-    assert!(reply[16..20] == nic_address || reply[16..20] == [0; 4], "a NIC gets only its own address");
-    assert_eq!((&reply[4..8], &reply[28..34]), (&request[4..8], &request[28..34]), "xid and chaddr are echoed");
+    assert!(reply[YIADDR] == nic_address || reply[YIADDR] == [0; 4], "a NIC gets only its own address");
+    assert_eq!((&reply[XID], &reply[CHADDR]), (&request[XID], &request[CHADDR]), "xid and chaddr are echoed");
     assert!((300..=request.len() + 128).contains(&reply.len()), "the reply has {} bytes", reply.len());
     assert_eq!(fuzzing::dhcp(&reply), None, "two servers cannot loop");
     true
@@ -39,10 +46,10 @@ fn check_ipv6(frame: &[u8]) -> bool {
     assert!(frame[6..11] == NIC_MAC[..5] && (2..=6).contains(&frame[11]), "only a known NIC gets a response");
     assert_eq!(response[..6], frame[6..12], "the response goes to the sender");
     assert!(response.len() <= 14 + 1280, "{} bytes exceed the minimum MTU", response.len());
-    if response[20] == UDP {
+    if response[NEXT_HEADER_OFFSET] == UDP {
         // IA_NA, and its IA Address options (RFC 8415, sections 21.4 and 21.6).
-        let associations = options(&response[HEADER_BYTES + 12..], 3);
-        for lease in associations.into_iter().flat_map(|association| options(&association[12..], 5)) {
+        let associations = options(&response[HEADER_BYTES + 12..], OPTION_IA_NA);
+        for lease in associations.into_iter().flat_map(|association| options(&association[12..], OPTION_IAADDR)) {
             assert!(lease[..16] == address_of(frame[11]) || lease[16..24] == [0; 8], "a NIC gets only its own address");
         }
     }
@@ -70,7 +77,7 @@ fn with_correct_lengths(frame: &[u8]) -> Vec<u8> {
     let mut frame = frame.to_vec();
     if let Some(length @ 8..) = frame.len().checked_sub(HEADER_BYTES) {
         frame[18..20].copy_from_slice(&(length as u16).to_be_bytes());
-        if frame[20] == UDP {
+        if frame[NEXT_HEADER_OFFSET] == UDP {
             frame.copy_within(18..20, HEADER_BYTES + 4);
         }
     }

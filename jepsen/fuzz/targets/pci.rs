@@ -6,6 +6,25 @@ use fuzz::{Fields, Pieces, joined, keep_samples};
 use libfuzzer_sys::fuzz_target;
 use vmm::pci::PciFunction;
 
+const DEVICE_FEATURE_SELECT: u64 = 0;
+const DEVICE_FEATURE: u64 = 4;
+const DRIVER_FEATURE_SELECT: u64 = 8;
+const DRIVER_FEATURE: u64 = 12;
+const DEVICE_STATUS: u64 = 20;
+const QUEUE_SELECT: u64 = 22;
+const QUEUE_SIZE: u64 = 24;
+const QUEUE_MSIX_VECTOR: u64 = 26;
+const QUEUE_ENABLE: u64 = 28;
+const QUEUE_DESC: u64 = 32;
+const QUEUE_DRIVER: u64 = 40;
+const QUEUE_DEVICE: u64 = 48;
+const STATUS_DRIVER: u8 = 3;
+const STATUS_FEATURES_OK: u8 = 11;
+const STATUS_DRIVER_OK: u8 = 15;
+const MSIX_TABLE: u64 = 0x4000;
+const CONFIG_ADDRESS_PORT: u16 = 0xcf8;
+const MSI_ADDRESS: u64 = 0xfee0_0000;
+
 /// A register of a function: bus and device, register, width, value; read or written.
 const CONFIG: u8 = 0;
 /// The ports: the address register, which of them, width, value.
@@ -70,8 +89,8 @@ fn act(machine: &mut Machine, tag: u8, mut fields: Fields) {
             access(machine, address, fields.u8(), fields.u64());
         }
         PORTS => {
-            machine.pio.write(0xcf8, &fields.u32().to_le_bytes());
-            let (port, access_mode) = (0xcf8 + u16::from(fields.u8() & 7), fields.u8());
+            machine.pio.write(CONFIG_ADDRESS_PORT, &fields.u32().to_le_bytes());
+            let (port, access_mode) = (CONFIG_ADDRESS_PORT + u16::from(fields.u8() & 7), fields.u8());
             let mut bytes = fields.u64().to_le_bytes();
             let width = WIDTHS[usize::from(access_mode >> 1) % WIDTHS.len()].min(4);
             if access_mode & WRITE != 0 {
@@ -133,31 +152,31 @@ fn start(machine: &Machine, mut fields: Fields) {
     let function = &machine.functions[&pick_slot(machine, fields.u8())];
     let (features, rings, size) = (fields.u64(), u64::from(fields.u16()) << 4, 1u16 << (fields.u8() % 8));
     let write = |offset: u64, bytes: &[u8]| function.bar_write(0, offset, bytes);
-    write(20, &[0]);
-    write(20, &[3]);
+    write(DEVICE_STATUS, &[0]);
+    write(DEVICE_STATUS, &[STATUS_DRIVER]);
     for select in [0u32, 1] {
-        write(8, &select.to_le_bytes());
+        write(DRIVER_FEATURE_SELECT, &select.to_le_bytes());
         let mut offered = [0; 4];
-        write(0, &select.to_le_bytes());
-        function.bar_read(0, 4, &mut offered);
+        write(DEVICE_FEATURE_SELECT, &select.to_le_bytes());
+        function.bar_read(0, DEVICE_FEATURE, &mut offered);
         let accepted = u32::from_le_bytes(offered) & !((features >> (32 * select)) as u32);
-        write(12, &accepted.to_le_bytes());
+        write(DRIVER_FEATURE, &accepted.to_le_bytes());
     }
-    write(20, &[11]);
+    write(DEVICE_STATUS, &[STATUS_FEATURES_OK]);
     for queue in 0..2u16 {
-        write(22, &queue.to_le_bytes());
-        write(24, &size.to_le_bytes());
-        write(26, &(queue + 1).to_le_bytes());
+        write(QUEUE_SELECT, &queue.to_le_bytes());
+        write(QUEUE_SIZE, &size.to_le_bytes());
+        write(QUEUE_MSIX_VECTOR, &(queue + 1).to_le_bytes());
         let ring_base = rings + u64::from(queue) * 0x2000;
-        for (field, part) in [(32, 0), (40, 0x1000), (48, 0x1800)] {
+        for (field, part) in [(QUEUE_DESC, 0), (QUEUE_DRIVER, 0x1000), (QUEUE_DEVICE, 0x1800)] {
             write(field, &(ring_base + part).to_le_bytes());
         }
-        write(28, &1u16.to_le_bytes());
-        let entry = 0x4000 + u64::from(queue + 1) * 16;
-        write(entry, &0xfee0_0000u64.to_le_bytes());
+        write(QUEUE_ENABLE, &1u16.to_le_bytes());
+        let entry = MSIX_TABLE + u64::from(queue + 1) * 16;
+        write(entry, &MSI_ADDRESS.to_le_bytes());
         write(entry + 12, &0u32.to_le_bytes());
     }
-    write(20, &[15]);
+    write(DEVICE_STATUS, &[STATUS_DRIVER_OK]);
 }
 
 fn samples() -> Vec<Vec<u8>> {

@@ -17,6 +17,20 @@ use vmm::saved::header::Header;
 use vmm::saved::payload::{Payload, PayloadKind};
 use vmm::saved::stream::{GuestReader, Item};
 
+const DRIVER_FEATURE_SELECT: u64 = 8;
+const DRIVER_FEATURE: u64 = 12;
+const DEVICE_STATUS: u64 = 20;
+const QUEUE_ENABLE: u64 = 28;
+const QUEUE_DESC: u64 = 32;
+const QUEUE_DRIVER: u64 = 40;
+const QUEUE_DEVICE: u64 = 48;
+const STATUS_DRIVER: u8 = 3;
+const STATUS_FEATURES_OK: u8 = 11;
+const STATUS_DRIVER_OK: u8 = 15;
+const HEADER_FRAME: u32 = 1;
+const STATE_FRAME: u32 = 4;
+const END_FRAME: u32 = 5;
+
 /// A value of a state: which state, which value, how it changes.
 const CHANGE: u8 = 0;
 /// The file ends here.
@@ -89,15 +103,15 @@ fn subjects() -> &'static [(Subject, Value)] {
 /// Negotiates features and sets up one queue.
 fn start(function: &dyn PciFunction) {
     let write = |offset: u64, bytes: &[u8]| function.bar_write(0, offset, bytes);
-    write(20, &[3]);
-    write(8, &1u32.to_le_bytes());
-    write(12, &1u32.to_le_bytes());
-    write(20, &[11]);
-    for (field, part) in [(32, 0x1000u64), (40, 0x2000), (48, 0x3000)] {
+    write(DEVICE_STATUS, &[STATUS_DRIVER]);
+    write(DRIVER_FEATURE_SELECT, &1u32.to_le_bytes());
+    write(DRIVER_FEATURE, &1u32.to_le_bytes());
+    write(DEVICE_STATUS, &[STATUS_FEATURES_OK]);
+    for (field, part) in [(QUEUE_DESC, 0x1000u64), (QUEUE_DRIVER, 0x2000), (QUEUE_DEVICE, 0x3000)] {
         write(field, &part.to_le_bytes());
     }
-    write(28, &1u16.to_le_bytes());
-    write(20, &[15]);
+    write(QUEUE_ENABLE, &1u16.to_le_bytes());
+    write(DEVICE_STATUS, &[STATUS_DRIVER_OK]);
 }
 
 /// Returns true if the state is accepted.
@@ -136,15 +150,15 @@ fn pci(state: &Value) -> bool {
 fn damaged_file(changed_states: &BTreeMap<Subject, Value>, damage: &[(u8, &[u8])]) -> Vec<u8> {
     let header = changed_states.get(&Subject::Header).map(|header| header.to_string().into_bytes());
     let mut file = preamble();
-    file.extend(frame(1, 0, &header.unwrap_or_else(|| fixture().header.encode())));
+    file.extend(frame(HEADER_FRAME, 0, &header.unwrap_or_else(|| fixture().header.encode())));
     let mut sequence = 1;
     for payload in &fixture().payloads {
         let data = changed_states.get(&Subject::Payload(payload.kind)).unwrap_or(&payload.data).clone();
         let payload = Payload { data, ..payload.clone() };
-        file.extend(frame(4, sequence, &serde_json::to_vec(&payload).expect("a state is JSON")));
+        file.extend(frame(STATE_FRAME, sequence, &serde_json::to_vec(&payload).expect("a state is JSON")));
         sequence += 1;
     }
-    file.extend(frame(5, sequence, &[0; 16]));
+    file.extend(frame(END_FRAME, sequence, &[0; 16]));
     for (tag, body) in damage {
         let mut fields = Fields(body);
         let offset = usize::try_from(fields.u32()).unwrap_or(usize::MAX) % file.len().max(1);

@@ -14,6 +14,20 @@ use vmm::memory::{self, GuestMemory};
 use vmm::pci::PciFunction;
 use vmm::vnc::input::{Buttons, PointerEvent};
 
+const CRCR: u64 = 0x58;
+const DCBAAP: u64 = 0x70;
+const CONFIG_REGISTER: u64 = 0x78;
+const ERSTSZ: u64 = 0x1028;
+const ERSTBA: u64 = 0x1030;
+const TRB_NORMAL: u32 = 1;
+const TRB_SETUP: u32 = 2;
+const TRB_DATA: u32 = 3;
+const TRB_STATUS: u32 = 4;
+const TRB_LINK: u32 = 6;
+const ENABLE_SLOT: u32 = 9;
+const ADDRESS_DEVICE: u32 = 11;
+const CONFIGURE_ENDPOINT: u32 = 12;
+
 /// A register of the controller: place, value.
 const REGISTER: u8 = 0;
 /// Bytes into memory: place, bytes.
@@ -99,7 +113,7 @@ impl Guest {
         self.put_words(address + 8, &[status, control & !1 | cycle]);
         self.enqueued[ring] += 1;
         if self.enqueued[ring].is_multiple_of(TRBS_PER_RING) {
-            self.put_words(RINGS[ring] + TRBS_PER_RING * 16, &[RINGS[ring] as u32, 0, 0, 6 << 10 | 2 | cycle]);
+            self.put_words(RINGS[ring] + TRBS_PER_RING * 16, &[RINGS[ring] as u32, 0, 0, TRB_LINK << 10 | 2 | cycle]);
         }
     }
 
@@ -109,14 +123,18 @@ impl Guest {
     }
 
     fn request(&mut self, setup: u64, buffer_len: u32) {
-        for block in [(setup, 8, 2 << 10 | 0x40), (BUFFER, buffer_len, 3 << 10 | 4), (0, 0, 4 << 10 | 0x20)] {
+        for block in [
+            (setup, 8, TRB_SETUP << 10 | 0x40),
+            (BUFFER, buffer_len, TRB_DATA << 10 | 4),
+            (0, 0, TRB_STATUS << 10 | 0x20),
+        ] {
             self.enqueue(1, block);
         }
         self.write_32(DOORBELLS + 4, 1);
     }
 
     fn post_report(&mut self, buffer_len: u32) {
-        self.enqueue(2, (BUFFER + 0x1000, buffer_len, 1 << 10 | 0x20));
+        self.enqueue(2, (BUFFER + 0x1000, buffer_len, TRB_NORMAL << 10 | 0x20));
         self.write_32(DOORBELLS + 4, 3);
     }
 
@@ -134,24 +152,24 @@ impl Guest {
         for address in [DEVICE_CONTEXT_ARRAY, EVENT_RING, OUTPUT_CONTEXT].into_iter().chain(RINGS) {
             self.put(address, &[0; 0x1000]);
         }
-        self.write_32(0x78, 8);
-        self.write(0x70, DEVICE_CONTEXT_ARRAY);
-        self.write(0x58, RINGS[0] | 1);
+        self.write_32(CONFIG_REGISTER, 8);
+        self.write(DCBAAP, DEVICE_CONTEXT_ARRAY);
+        self.write(CRCR, RINGS[0] | 1);
         self.put_words(TABLE, &[EVENT_RING as u32, 0, EVENT_ENTRIES, 0]);
-        self.write_32(0x1028, 1);
+        self.write_32(ERSTSZ, 1);
         self.write(EVENT_DEQUEUE_REGISTER, EVENT_RING);
-        self.write(0x1030, TABLE);
+        self.write(ERSTBA, TABLE);
         self.write_32(COMMAND_REGISTER, 1);
         self.write_32(PORT, 0x210);
-        self.command(9, 0, 0);
+        self.command(ENABLE_SLOT, 0, 0);
         self.put(DEVICE_CONTEXT_ARRAY + 8, &OUTPUT_CONTEXT.to_le_bytes());
         self.put(INPUT_CONTEXT, &[0; 0x400]);
         self.put_words(INPUT_CONTEXT, &[0, 0xb]);
         self.put_words(INPUT_CONTEXT + 0x20, &[3 << 27 | 3 << 20, 1 << 16]);
         self.put_words(INPUT_CONTEXT + 0x40, &[0, 64 << 16 | 4 << 3, RINGS[1] as u32 | 1]);
         self.put_words(INPUT_CONTEXT + 0x80, &[0, 8 << 16 | 7 << 3, RINGS[2] as u32 | 1]);
-        self.command(11, 1 << 24, INPUT_CONTEXT);
-        self.command(12, 1 << 24, INPUT_CONTEXT);
+        self.command(ADDRESS_DEVICE, 1 << 24, INPUT_CONTEXT);
+        self.command(CONFIGURE_ENDPOINT, 1 << 24, INPUT_CONTEXT);
         self.request(u64::from_le_bytes([0, 9, 1, 0, 0, 0, 0, 0]), 0);
         self.post_report(8);
     }

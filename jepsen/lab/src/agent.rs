@@ -16,6 +16,9 @@ use tokio::time::Instant;
 
 use crate::clock;
 
+const SYNC_DELIMITER: u8 = 0xff;
+const SIGNAL_EXIT_BASE: i64 = 128;
+
 /// The result of a command, as `lab exec` reports it.
 #[derive(Debug)]
 pub(crate) struct ExecResult {
@@ -153,7 +156,7 @@ impl Connection {
     async fn call(&mut self, request: &Value) -> Result<Value> {
         let id = rand::random::<u32>();
         let sync = json!({"execute": "guest-sync-delimited", "arguments": {"id": id}});
-        let mut bytes = vec![0xff];
+        let mut bytes = vec![SYNC_DELIMITER];
         bytes.extend_from_slice(sync.to_string().as_bytes());
         bytes.push(b'\n');
         bytes.extend_from_slice(request.to_string().as_bytes());
@@ -162,7 +165,7 @@ impl Connection {
         loop {
             let line = self.line().await?;
             // 0xff marks the start of a sync response; anything before it is stale.
-            let response = line.rsplit(|byte| *byte == 0xff).next().unwrap_or(&line);
+            let response = line.rsplit(|byte| *byte == SYNC_DELIMITER).next().unwrap_or(&line);
             if serde_json::from_slice::<Value>(response).is_ok_and(|response| response["return"] == id) {
                 break;
             }
@@ -194,7 +197,7 @@ fn parse_exec_result(status: &Value) -> Result<ExecResult> {
     // A process killed by a signal has no exit code; report 128 + signal, as a shell does.
     let exit_code = match (status["exitcode"].as_i64(), status["signal"].as_i64()) {
         (Some(code), _) => code,
-        (None, Some(signal)) => 128 + signal,
+        (None, Some(signal)) => SIGNAL_EXIT_BASE + signal,
         (None, None) => bail!("the agent reported an exit without an exit code or signal"),
     };
     Ok(ExecResult { exit_code: i32::try_from(exit_code)?, stdout: output("out-data")?, stderr: output("err-data")? })

@@ -17,6 +17,8 @@ use crate::process::ProcessId;
 use crate::state::{LabConfig, LabState, System};
 use crate::{host_devices, image, net};
 
+const DAEMON_START_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The directory of the product's binaries: `$QUORATE_PROGRAMS`, or else that of this binary, where cargo puts them.
 pub(crate) fn programs_directory() -> Result<PathBuf> {
     if let Some(directory) = std::env::var_os("QUORATE_PROGRAMS").filter(|it| !it.is_empty()) {
@@ -72,7 +74,7 @@ async fn start_daemon(dir: &LabDir) -> Result<()> {
     // Use a separate process group, so that Ctrl-C stops `lab up` but not the lab.
     command.process_group(0);
     let mut child = command.spawn().context("start the lab's daemon")?;
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + DAEMON_START_TIMEOUT;
     while let Err(error) = control::request(&dir.control_socket(), &Request::Hello, &mut |_| {}).await {
         if let Some(status) = child.try_wait()? {
             bail!("the lab's daemon exited with {status}: see {}", path.display());

@@ -7,6 +7,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::state::HostId;
 
+const MAX_ROOT_PATH_BYTES: usize = 80;
+
 /// The directory of one lab.
 #[derive(Debug, Clone)]
 pub(crate) struct LabDir {
@@ -26,7 +28,7 @@ impl LabDir {
             }
         };
         // A socket's path is at most 107 bytes; ours end in names like `sock/host12.console`.
-        if root.as_os_str().len() > 80 {
+        if root.as_os_str().len() > MAX_ROOT_PATH_BYTES {
             bail!("{} is too long for socket paths: choose a shorter --dir", root.display());
         }
         Ok(Self { root })

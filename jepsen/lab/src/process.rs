@@ -7,6 +7,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
+const FIELDS_BETWEEN_STATE_AND_START_TIME: usize = 18;
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessId {
     pub pid: i32,
@@ -41,7 +44,7 @@ impl ProcessId {
             return Ok(());
         }
         self.signal(Signal::SIGKILL)?;
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + KILL_TIMEOUT;
         while self.is_alive() {
             if Instant::now() > deadline {
                 bail!("process {} did not exit after SIGKILL", self.pid);
@@ -72,7 +75,7 @@ fn parse_stat(text: &str) -> Option<Stat> {
     let (_, fields) = text.rsplit_once(')')?;
     let mut fields = fields.split_whitespace();
     let state = fields.next()?.chars().next()?;
-    Some(Stat { state, started: fields.nth(18)?.parse().ok()? })
+    Some(Stat { state, started: fields.nth(FIELDS_BETWEEN_STATE_AND_START_TIME)?.parse().ok()? })
 }
 
 #[cfg(test)]

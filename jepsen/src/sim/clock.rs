@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use consensus::platform::Clock;
 
+const INITIAL_UPTIME_MS: u64 = 1_000;
+
 /// 2026-01-01, the start of simulated wall clock time.
 const START_WALL_MS: u64 = 1_767_225_600_000;
 const MILLION: u64 = 1_000_000;
@@ -46,12 +48,12 @@ pub struct SimulatedClock {
 impl SimulatedClock {
     /// Nanoseconds since boot on this host's clock, including one second of boot time.
     pub fn local_ns(&self, true_ms: u64) -> u64 {
-        (true_ms.saturating_sub(self.booted_ms) + 1_000) * self.rate_ppm
+        (true_ms.saturating_sub(self.booted_ms) + INITIAL_UPTIME_MS) * self.rate_ppm
     }
 
     /// The true time, rounded down, at which this host's clock reads `local_ns`.
     pub fn true_ms(&self, local_ns: u64) -> u64 {
-        (local_ns / self.rate_ppm).saturating_sub(1_000) + self.booted_ms
+        (local_ns / self.rate_ppm).saturating_sub(INITIAL_UPTIME_MS) + self.booted_ms
     }
 
     pub fn wall_ms(&self, true_ms: u64) -> u64 {

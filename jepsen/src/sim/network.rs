@@ -24,6 +24,8 @@ use super::clock::HostClock;
 use super::random::SimRng;
 use super::trace::Trace;
 
+const NETWORK_SEED_SALT: u64 = 0x6e65_7477;
+
 /// Retransmission delay of a stream record on a cut link.
 const RETRANSMIT_MS: u64 = 200;
 /// The product's idle timeout, after which a connection is lost with its streams and pending requests.
@@ -125,7 +127,7 @@ impl Network {
             cut: BTreeSet::new(),
             slow: BTreeMap::new(),
             loss_one_in: 0,
-            dice: SimRng::new(seed ^ 0x6e65_7477),
+            dice: SimRng::new(seed ^ NETWORK_SEED_SALT),
             trace,
             heartbeats: BTreeMap::new(),
             late_answers: 0,

@@ -9,6 +9,8 @@ use consensus::platform::Entropy;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng, TryRng};
 
+const PRODUCT_SEED_SALT: u64 = 0x9e37_79b9_7f4a_7c15;
+
 /// The simulator's RNG.
 pub struct SimRng(Xoshiro256PlusPlus);
 
@@ -47,7 +49,7 @@ thread_local! {
 
 /// Seeds the RNG of the code under test. It is thread-local, because a run stays on one thread.
 pub fn seed_product_rng(seed: u64) {
-    PRODUCT_RNG.with_borrow_mut(|random| *random = Xoshiro256PlusPlus::seed_from_u64(seed ^ 0x9e37_79b9_7f4a_7c15));
+    PRODUCT_RNG.with_borrow_mut(|random| *random = Xoshiro256PlusPlus::seed_from_u64(seed ^ PRODUCT_SEED_SALT));
 }
 
 /// The generator of the code under test.

@@ -5,11 +5,14 @@ import { Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { decodeText } from "../text-file.ts";
 
+const DER_SEQUENCE_TAG = 0x30;
+const DER_TWO_BYTE_LENGTH = 0x82;
+
 const FILE_MAX_BYTES = 64 << 10;
 
 function pemOf(bytes: Uint8Array): string {
   // Windows exports DER, which starts with a SEQUENCE of a two-byte length.
-  if (bytes[0] !== 0x30 || bytes[1] !== 0x82) return decodeText(bytes);
+  if (bytes[0] !== DER_SEQUENCE_TAG || bytes[1] !== DER_TWO_BYTE_LENGTH) return decodeText(bytes);
   const base64 = btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
   return ["-----BEGIN CERTIFICATE-----", ...(base64.match(/.{1,64}/g) ?? []), "-----END CERTIFICATE-----"].join("\n");
 }

@@ -23,6 +23,7 @@ import { DraftDialog } from "../vms/draft-dialog.tsx";
 import { Check, type Form, Group, Memory, Select, Slot, Text } from "../vms/form.tsx";
 import { VM_FIELDS } from "../vms/new-vm.ts";
 import { dismissError } from "./run-action.ts";
+import type { DialogBaseProps } from "../storage/dialogs.tsx";
 
 const FIELDS = {
   ...VM_FIELDS,
@@ -66,7 +67,7 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
   const catalog = useCatalog();
   const [, navigate] = useLocation();
   const view = useStoredDefinition(id);
-  const dialogProps = { title: catalog.actions.changeOf(name), does: catalog.actions.save, close };
+  const dialogProps: DialogBaseProps = { title: catalog.actions.changeOf(name), does: catalog.actions.save, close };
   if (view === null) return null;
   if (view instanceof Error)
     return (

@@ -50,7 +50,7 @@ export function actionItemsOf<A extends string>(
   texts: Readonly<Record<A, string>>,
   choose: (action: A) => void,
 ): ActionItem[] {
-  return (Object.keys(actions) as A[]).flatMap((id) => {
+  return (Object.keys(actions) as A[]).flatMap((id): ActionItem[] => {
     const actionAvailability = availability[id];
     if (actionAvailability === undefined || actionAvailability === "pointless") return [];
     const refused = rejectionOf(actionAvailability);

@@ -55,7 +55,7 @@ export function AdminTable<T>({ may, edit, actions, deletion, bulk = [], ...tabl
         dialog: (props) => <DeletionDialog {...props} deletion={deletion} row={row} />,
       },
     ];
-    return rowActions.filter(isPresent).map((action) => ({ ...action, refused: denialOf(action.may ?? may) ?? action.refused }));
+    return rowActions.filter(isPresent).map((action): RowAction => ({ ...action, refused: denialOf(action.may ?? may) ?? action.refused }));
   };
   const bulkDelete = typeof deletion?.warning === "string" && {
     text: deleteLabel,

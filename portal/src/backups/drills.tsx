@@ -15,6 +15,8 @@ import type { Schema } from "../schemas.ts";
 import type { DialogBaseProps, RowAction } from "../storage/dialogs.tsx";
 import { shortId } from "./backups.ts";
 
+const MAX_TIMEOUT_S = 7200;
+
 type VmStatus = Schema<"VmBackupStatus">;
 
 interface Binding {
@@ -26,7 +28,7 @@ export const DEFAULT_TIMEOUT_S = 600;
 
 /** Returns `null` if the timeout is invalid. */
 export function drillCheck(text: string, timeout: string): Schema<"DrillCheck"> | null {
-  const timeout_s = parseIntegerInRange(timeout, 1, 7200);
+  const timeout_s = parseIntegerInRange(timeout, 1, MAX_TIMEOUT_S);
   return timeout_s === null ? null : { console_text: text.trim() === "" ? null : text, timeout_s };
 }
 

@@ -16,6 +16,9 @@ import type { BackupSchedule } from "./backups.ts";
 import { DEFAULT_TIMEOUT_S, drillCheck, DrillCheckFields } from "./drills.tsx";
 import { countText, parseCount, parseRetention, retentionDraft, RetentionFields, RetentionPreview, retentionQuery } from "./retention.tsx";
 
+const DEFAULT_DRILL_INTERVAL_HOURS = 7 * 24;
+const MAX_DRILL_INTERVAL_HOURS = 366 * 24;
+
 const DEFAULT_NAME = "daily";
 const FIELDS = { name: ["backup schedule name", "name"], tags: ["tag", "tags"], interval: ["interval"], zone: ["time zone"], rpo: ["RPO"] };
 
@@ -30,7 +33,8 @@ function parseTime(text: string): { hour: number; minute: number } | null {
 }
 
 /** Returns minutes. The CLI can set an interval that is no whole number of hours. */
-const parseDrillHours = (text: string) => (Number(text) >= 1 && Number(text) <= 366 * 24 ? Math.round(Number(text) * 60) : null);
+const parseDrillHours = (text: string) =>
+  Number(text) >= 1 && Number(text) <= MAX_DRILL_INTERVAL_HOURS ? Math.round(Number(text) * 60) : null;
 
 function draftOf(schedule: BackupSchedule | null, repository = "") {
   const timing = schedule?.timing ?? { daily: { hour: 2, minute: 0 } };
@@ -49,7 +53,7 @@ function draftOf(schedule: BackupSchedule | null, repository = "") {
     rpo: countText(schedule?.rpo_minutes),
     ...retentionDraft(schedule?.keep),
     hasDrills: Boolean(schedule?.drill),
-    drillHours: String(schedule?.drill ? schedule.drill.interval_minutes / 60 : 7 * 24),
+    drillHours: String(schedule?.drill ? schedule.drill.interval_minutes / 60 : DEFAULT_DRILL_INTERVAL_HOURS),
     drillText: schedule?.drill?.check?.console_text ?? "",
     drillTimeout: String(schedule?.drill?.check?.timeout_s ?? DEFAULT_TIMEOUT_S),
   };

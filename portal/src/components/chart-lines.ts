@@ -12,6 +12,7 @@ export const HOUR_MS = 60 * MINUTE_MS;
 export const DAY_MS = 24 * HOUR_MS;
 
 const TICKS_MAX = 4;
+const GAP_THRESHOLD_STEPS = 1.5;
 const TICK_STEPS_MS = [1, 5, 15, 30, 60, 180, 360, 720].map((minutes) => minutes * MINUTE_MS);
 
 /** A path in a square of 100 units, whose upper edge is the value `top`. Missing samples leave a gap, and a single one is a dot. */
@@ -19,7 +20,7 @@ export function pathOf(points: readonly Point[], { from, to, stepMs, top }: Reco
   let [path, previousAt] = ["", -Infinity];
   for (const { at, value } of points) {
     const coordinates = `${positionOf(at, from, to).toFixed(1)} ${(100 - (100 * Math.min(value, top)) / top).toFixed(1)}`;
-    path += at - previousAt > 1.5 * stepMs ? `M${coordinates}h0` : `L${coordinates}`;
+    path += at - previousAt > GAP_THRESHOLD_STEPS * stepMs ? `M${coordinates}h0` : `L${coordinates}`;
     previousAt = at;
   }
   return path;

@@ -1,5 +1,7 @@
 // A usage meter.
 
+const FULL_PERCENT = 90;
+
 interface Props {
   used: number;
   all: number;
@@ -8,7 +10,7 @@ interface Props {
 
 export function Meter({ used, all, label }: Props) {
   const percent = all > 0 ? Math.min(100, (100 * used) / all) : 0;
-  const tone = percent >= 90 ? "full" : "";
+  const tone = percent >= FULL_PERCENT ? "full" : "";
   return (
     <span className="meter" role="meter" aria-label={label} aria-valuemin={0} aria-valuemax={all} aria-valuenow={Math.min(used, all)}>
       <span className={tone} style={{ inlineSize: `${percent.toFixed(1)}%` }} />

@@ -41,7 +41,7 @@ export function ObjectPage<T extends { id: string | number; name: string }>({ na
     );
   }
   const path = `${listPage.to}/${encodeURIComponent(object.name)}`;
-  const rowActions = actions(object).map((action) => ({ ...action, refused }));
+  const rowActions = actions(object).map((action): RowAction => ({ ...action, refused }));
   const controls = (
     <>
       {rowActions.slice(0, MAX_BUTTONS).map(({ text, dialog }) => (

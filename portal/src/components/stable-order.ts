@@ -3,18 +3,18 @@
 import { type RefObject, useEffect, useState } from "react";
 
 /**
- * Returns the IDs of `rows` in display order for the table inside `place`. `question` identifies the search and sort
+ * Returns the IDs of `rows` in display order for the table inside `container`. `queryKey` identifies the search and sort
  * order; changing it reorders immediately. While the order is frozen, new rows are appended and removed rows keep their
  * position.
  */
 export function useStableOrder<Id>(rows: readonly { id: Id }[], queryKey: string, container: RefObject<HTMLElement | null>): readonly Id[] {
   const isOrderFrozen = useIsHoveredOrFocused(container);
   const currentIds = rows.map((row) => row.id);
-  const [displayed, setDisplayed] = useState({ ids: currentIds, question: queryKey });
-  const ids = isOrderFrozen && displayed.question === queryKey ? [...new Set([...displayed.ids, ...currentIds])] : currentIds;
+  const [displayed, setDisplayed] = useState({ ids: currentIds, queryKey });
+  const ids = isOrderFrozen && displayed.queryKey === queryKey ? [...new Set([...displayed.ids, ...currentIds])] : currentIds;
   const isSame =
-    displayed.question === queryKey && ids.length === displayed.ids.length && ids.every((id, index) => id === displayed.ids[index]);
-  if (!isSame) setDisplayed({ ids, question: queryKey });
+    displayed.queryKey === queryKey && ids.length === displayed.ids.length && ids.every((id, index) => id === displayed.ids[index]);
+  if (!isSame) setDisplayed({ ids, queryKey });
   return isSame ? displayed.ids : ids;
 }
 

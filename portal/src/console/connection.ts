@@ -21,6 +21,7 @@ export type State =
 const IDLE_TIMEOUT_MS = 12_000;
 const POLL_INTERVAL_MS = 2_000;
 const RETRY_MAX_MS = 8_000;
+const RETRY_INITIAL_MS = 250;
 const STATE_OF_INACTIVE_VM: Partial<Record<VmStatus, "ended" | "waits">> = { Down: "ended", Suspended: "ended", WaitForLaunch: "waits" };
 const CLOSE_GUEST_ENDED = 1_000;
 const CLOSE_ABNORMAL = 1_006;
@@ -36,11 +37,11 @@ export class ConsoleConnection {
   /** The VM as it was just before the current connection. */
   details: VmDetails | null = null;
 
-  /** `vm`: name or ID. `join` is called with each new connection before any guest data is delivered. */
+  /** `vm`: name or ID. `onConnected` is called with each new connection before any guest data is delivered. */
   constructor(
-    private readonly part: ConsoleKind,
+    private readonly kind: ConsoleKind,
     private vm: string,
-    private readonly join: (socket: WebSocket) => void,
+    private readonly onConnected: (socket: WebSocket) => void,
   ) {
     this.name = new Signal(vm);
   }
@@ -57,7 +58,9 @@ export class ConsoleConnection {
       const isRunning = await this.poll();
       if (isRunning === false || (isRunning && (await this.connect()))) attempts = 0;
       // Add jitter so that clients do not all reconnect at once when a host recovers.
-      await sleep(isRunning === false ? POLL_INTERVAL_MS : Math.min(RETRY_MAX_MS, 250 * 2 ** attempts) * (0.5 + Math.random() / 2));
+      await sleep(
+        isRunning === false ? POLL_INTERVAL_MS : Math.min(RETRY_MAX_MS, RETRY_INITIAL_MS * 2 ** attempts) * (0.5 + Math.random() / 2),
+      );
     }
   }
 
@@ -79,7 +82,7 @@ export class ConsoleConnection {
 
   /** Runs one connection until it closes. Returns whether it was established. */
   private connect(): Promise<boolean> {
-    const socket = new WebSocket(`${location.origin.replace(/^http/, "ws")}${this.path}/${this.part}`);
+    const socket = new WebSocket(`${location.origin.replace(/^http/, "ws")}${this.path}/${this.kind}`);
     socket.binaryType = "arraybuffer";
     return new Promise((resolve) => {
       const listeners = new AbortController();
@@ -100,7 +103,7 @@ export class ConsoleConnection {
       let idleTimer = setTimeout(onIdleTimeout, IDLE_TIMEOUT_MS);
       const onMessage = () => {
         // The first frame is empty and confirms that the guest is connected.
-        if (!hasReceived) this.join(socket);
+        if (!hasReceived) this.onConnected(socket);
         hasReceived = true;
         this.updateState({ is: "connected" });
         clearTimeout(idleTimer);

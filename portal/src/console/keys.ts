@@ -4,8 +4,10 @@ import { dialogButton } from "./dialog.ts";
 import { button, createElement } from "./dom.ts";
 import { catalog } from "./i18n.ts";
 
+const KEYSYM_F1 = 0xffbe;
+
 const [CTRL, ALT, SUPER, TAB, ESCAPE, PRINT] = [0xffe3, 0xffe9, 0xffeb, 0xff09, 0xff1b, 0xff61];
-const functionKey = (number: number) => 0xffbd + number;
+const functionKey = (number: number) => KEYSYM_F1 + number - 1;
 
 /** X11 keysyms, in the order in which they are pressed. */
 export const SCREEN_KEYS: Record<string, readonly number[]> = {

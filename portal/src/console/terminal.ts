@@ -5,13 +5,15 @@ import { FitAddon } from "@xterm/addon-fit";
 import { type ITheme, Terminal } from "@xterm/xterm";
 import { settings } from "../settings.ts";
 
+const WCAG_AA_CONTRAST_RATIO = 4.5;
+
 const SCROLLBACK_LINES = 10_000;
 /** Operating system commands (ECMA-48, 8.3.89) that affect the browser: titles, links, the clipboard. */
 const BLOCKED_OSC_COMMANDS = [0, 1, 2, 8, 52];
 /** A serial line does not report the terminal width, so the guest assumes this one. A narrower window scrolls. */
 const MIN_COLUMNS = 80;
 
-const FONT_PX = { least: 8, usual: 14, most: 32 } as const;
+const FONT_PX = { min: 8, default: 14, max: 32 } as const;
 
 export interface GuestTerminal {
   terminal: Terminal;
@@ -23,7 +25,7 @@ export async function openTerminal(container: HTMLElement, label: string): Promi
   const style = getComputedStyle(container);
   const fontFamily = style.getPropertyValue("--mono");
   // The cell size is measured only once, so the font must be loaded first.
-  await document.fonts.load(`${FONT_PX.usual}px ${fontFamily}`).catch(() => []);
+  await document.fonts.load(`${FONT_PX.default}px ${fontFamily}`).catch(() => []);
   const theme = (): ITheme => ({
     background: style.getPropertyValue("background-color"),
     foreground: style.getPropertyValue("color"),
@@ -33,10 +35,10 @@ export async function openTerminal(container: HTMLElement, label: string): Promi
   });
   const terminal = new Terminal({
     fontFamily,
-    fontSize: FONT_PX.usual,
+    fontSize: FONT_PX.default,
     scrollback: SCROLLBACK_LINES,
     theme: theme(),
-    minimumContrastRatio: 4.5,
+    minimumContrastRatio: WCAG_AA_CONTRAST_RATIO,
   });
   for (const command of BLOCKED_OSC_COMMANDS) terminal.parser.registerOscHandler(command, () => true);
   const fitAddon = new FitAddon();
@@ -55,7 +57,7 @@ export async function openTerminal(container: HTMLElement, label: string): Promi
   return {
     terminal,
     resizeLetters: (px) => {
-      terminal.options.fontSize = Math.min(FONT_PX.most, Math.max(FONT_PX.least, px));
+      terminal.options.fontSize = Math.min(FONT_PX.max, Math.max(FONT_PX.min, px));
       fit();
     },
   };

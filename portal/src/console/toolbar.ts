@@ -16,27 +16,33 @@ export class Toolbar {
   /** Links to other hosts, fetched while a host still responds. */
   private elsewhere: HTMLAnchorElement[] = [];
 
-  /** `connected`: the status text to show while connected. */
+  /** `connectedText`: the status text to show while connected. */
   constructor(
-    private readonly part: ConsoleKind,
-    private readonly line: ConsoleConnection,
+    private readonly kind: ConsoleKind,
+    private readonly connection: ConsoleConnection,
     tools: readonly HTMLElement[],
-    private connected = catalog.connected,
+    private connectedText = catalog.connected,
   ) {
     const updateName = () => {
-      const name = line.name.value;
+      const name = connection.name.value;
       this.vmLink.textContent = name;
       this.vmLink.href = this.pageOf("vms");
-      document.title = catalog.title[part](name);
+      document.title = catalog.title[kind](name);
     };
     updateName();
-    line.name.subscribe(updateName);
+    connection.name.subscribe(updateName);
     this.show();
-    line.state.subscribe(() => {
+    connection.state.subscribe(() => {
       this.show();
-      if (line.state.value.is === "connected") void this.showOtherHosts();
+      if (connection.state.value.is === "connected") void this.showOtherHosts();
     });
-    const toolbar = createElement("div", { role: "toolbar", ariaLabel: catalog.tools }, powerControl(line), cdControl(line), ...tools);
+    const toolbar = createElement(
+      "div",
+      { role: "toolbar", ariaLabel: catalog.tools },
+      powerControl(connection),
+      cdControl(connection),
+      ...tools,
+    );
     // Keep the keyboard focus on the guest when a button is clicked.
     toolbar.addEventListener("mousedown", (event) => event.preventDefault());
     const hint = createElement("span", { className: "release-hint" }, catalog.releaseHint);
@@ -45,35 +51,35 @@ export class Toolbar {
 
   /** Replaces the status text shown while connected. */
   setConnectedText(text: string): void {
-    if (text === this.connected) return;
-    this.connected = text;
+    if (text === this.connectedText) return;
+    this.connectedText = text;
     this.show();
   }
 
   private pageOf(page: "vms" | "console"): string {
-    return `/${page}/${encodeURIComponent(this.line.name.value)}`;
+    return `/${page}/${encodeURIComponent(this.connection.name.value)}`;
   }
 
   private show(): void {
-    const { value } = this.line.state;
+    const { value } = this.connection.state;
     this.statusElement.classList.toggle("bad", value.is === "lost" || value.is === "refused");
     this.statusElement.replaceChildren(...this.parts());
   }
 
   private parts(): (Node | string)[] {
-    const { value } = this.line.state;
+    const { value } = this.connection.state;
     switch (value.is) {
       case "connecting":
         return [catalog.connecting];
       case "connected":
-        return [this.connected];
+        return [this.connectedText];
       case "waits":
         return [catalog.waits];
       case "ended":
         return [catalog.ended, " ", button(catalog.start, () => void this.start())];
       case "lost":
         // Guests that use direct kernel boot have no graphical console.
-        if (value.why && this.part === "screen")
+        if (value.why && this.kind === "screen")
           return [value.why, createElement("a", { href: this.pageOf("console") }, catalog.toConsole)];
         if (value.why) return [value.why];
         return this.elsewhere.length === 0 ? [catalog.lost] : [catalog.lost, " · ", catalog.elsewhere, ...this.elsewhere];
@@ -95,7 +101,7 @@ export class Toolbar {
 
   private async start(): Promise<void> {
     try {
-      await write({ method: "POST", path: `${this.line.path}/start` });
+      await write({ method: "POST", path: `${this.connection.path}/start` });
     } catch (error) {
       this.statusElement.replaceChildren((error as Error).message);
     }

@@ -104,7 +104,6 @@ export function NicPolicyDialog({ vm, nic, close }: NicDialogProps) {
   const writeRequest: WriteRequest = { method: "PATCH", path: nicApiPath(vm.id, nic.id), body };
   const { error } = useDryRun(isComplete ? writeRequest : null);
   const title = catalog.actions.changeOf(nic.id);
-  const rateFieldProps = { placeholder: texts.unlimited, means: texts.rateHelp };
   return (
     <Dialog
       title={title}
@@ -121,14 +120,16 @@ export function NicPolicyDialog({ vm, nic, close }: NicDialogProps) {
           label={texts.rateIn}
           value={rateInText}
           change={setRateInText}
-          {...rateFieldProps}
+          placeholder={texts.unlimited}
+          means={texts.rateHelp}
           syntaxError={rateIn === null && texts.rateSyntax}
         />
         <Field
           label={texts.rateOut}
           value={rateOutText}
           change={setRateOutText}
-          {...rateFieldProps}
+          placeholder={texts.unlimited}
+          means={texts.rateHelp}
           syntaxError={rateOut === null && texts.rateSyntax}
         />
       </div>

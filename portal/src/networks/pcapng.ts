@@ -3,6 +3,7 @@
 const ENHANCED_PACKET = 6;
 /** The block type, and the block length before and after the body. */
 const MIN_BLOCK_BYTES = 12;
+const BLOCK_LENGTH_OFFSET = 4;
 
 export class PcapngFile {
   readonly parts: Uint8Array<ArrayBuffer>[] = [];
@@ -17,7 +18,7 @@ export class PcapngFile {
     const view = new DataView(bytes.buffer);
     let offset = 0;
     while (offset + MIN_BLOCK_BYTES <= bytes.length) {
-      const length = view.getUint32(offset + 4, true);
+      const length = view.getUint32(offset + BLOCK_LENGTH_OFFSET, true);
       if (length < MIN_BLOCK_BYTES) throw new Error(`cannot read the capture: a pcapng block has the invalid length ${length}`);
       if (offset + length > bytes.length) break;
       if (view.getUint32(offset, true) === ENHANCED_PACKET) this.packets += 1;

@@ -24,7 +24,7 @@ const METHODS_RETRY_INTERVAL_MS = 2_000;
 export function SignIn({ error, hasEnded }: { error: Error | null; hasEnded: boolean }) {
   const catalog = useCatalog();
   const otherLanguage = useSignal(settings, (it) => (it.language === "en" ? "ko" : "en"));
-  const { ways: methods, failure } = useSignInMethods();
+  const { methods, failure } = useSignInMethods();
   const isDelayed = useSignal(isSignOutDelayed);
   useEffect(() => {
     document.title = `${catalog.signIn} · Quorate`;
@@ -47,14 +47,14 @@ export function SignIn({ error, hasEnded }: { error: Error | null; hasEnded: boo
 }
 
 /** Repeats the read until a host responds, because the page has no fields without it. */
-function useSignInMethods(): { ways?: SignInMethods; failure?: Error } {
+function useSignInMethods(): { methods?: SignInMethods; failure?: Error } {
   const [result, setResult] = useState({});
   useEffect(() => {
     const controller = new AbortController();
     const load = async () => {
       while (!controller.signal.aborted) {
         try {
-          setResult({ ways: await session.signInMethods(AbortSignal.timeout(METHODS_TIMEOUT_MS)) });
+          setResult({ methods: await session.signInMethods(AbortSignal.timeout(METHODS_TIMEOUT_MS)) });
           return;
         } catch (failure) {
           setResult({ failure });

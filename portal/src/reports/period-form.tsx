@@ -7,10 +7,15 @@ import { type SyntheticEvent, useState } from "react";
 import { useCatalog } from "../i18n/index.ts";
 import { type Period, PRESET_DAYS } from "./reports.ts";
 
+const MINUTE_MS = 60_000;
+const DATETIME_LOCAL_LENGTH = "YYYY-MM-DDThh:mm".length;
+
 /** The value of a `datetime-local` input. */
 function localTime(text: string): string {
   const at = new Date(text);
-  return Number.isNaN(at.getTime()) ? "" : new Date(at.getTime() - at.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+  return Number.isNaN(at.getTime())
+    ? ""
+    : new Date(at.getTime() - at.getTimezoneOffset() * MINUTE_MS).toISOString().slice(0, DATETIME_LOCAL_LENGTH);
 }
 
 export function PeriodForm({ period, select }: { period: Period; select: (query: Record<string, string>) => void }) {

@@ -14,6 +14,8 @@ import { HistoryBanner } from "./time-picker.tsx";
 import { isOutdated } from "../version.ts";
 import { useCatalog } from "../i18n/index.ts";
 
+const MAX_HOST_LINKS = 3;
+
 export function Banners() {
   const catalog = useCatalog();
   const freshness = useSignal(streamState, (it) => it.freshness);
@@ -67,7 +69,7 @@ function StaleBanner() {
         {otherHosts.length > 0 && (
           <>
             {catalog.otherHosts}{" "}
-            {otherHosts.slice(0, 3).map((otherHost) => (
+            {otherHosts.slice(0, MAX_HOST_LINKS).map((otherHost) => (
               <a key={otherHost.id} href={`https://${otherHost.address}${path}${location.search}`}>
                 {otherHost.name}
               </a>

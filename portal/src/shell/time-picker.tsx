@@ -10,9 +10,13 @@ import { useSignal } from "../signal.ts";
 import { streamState, site } from "../stream.ts";
 import { useCatalog } from "../i18n/index.ts";
 
+const MINUTE_MS = 60_000;
+const DATETIME_LOCAL_LENGTH = "YYYY-MM-DDThh:mm".length;
+
 const HOUR_MS = 3_600_000;
 /** Formats a time for a `datetime-local` input: local time without a zone. */
-export const localTime = (ms: number) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+export const localTime = (ms: number) =>
+  new Date(ms - new Date(ms).getTimezoneOffset() * MINUTE_MS).toISOString().slice(0, DATETIME_LOCAL_LENGTH);
 
 export function TimePicker() {
   const catalog = useCatalog();

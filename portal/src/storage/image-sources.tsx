@@ -16,6 +16,9 @@ import type { DomainView } from "./domain-view.ts";
 type ImageSource = Schema<"ImageSourceView">;
 
 const SOURCES_PATH = "/v1/image-sources";
+const DEFAULT_INTERVAL_MINUTES = 24 * 60;
+const DEFAULT_KEPT_VERSIONS = 3;
+const MAX_KEPT_VERSIONS = 24;
 const INTERVALS_MINUTES = [360, 1440, 10080];
 const FIELDS = { name: ["name-taken", "disk name"], url: ["url"], checksumUrl: ["checksum_url"] };
 
@@ -59,12 +62,12 @@ function ImageSourceDialog({ source, ...dialogProps }: DialogBaseProps & { sourc
     url: source?.url ?? "",
     checksumUrl: source?.checksum_url ?? "",
     storage: source?.storage ?? "",
-    every: String(source?.every_minutes ?? 1440),
-    keep: String(source?.keep ?? 3),
+    every: String(source?.every_minutes ?? DEFAULT_INTERVAL_MINUTES),
+    keep: String(source?.keep ?? DEFAULT_KEPT_VERSIONS),
   });
   const [draft, bind] = useDraft(initial);
   const [name, url, checksumUrl] = [draft.name.trim(), draft.url.trim(), draft.checksumUrl.trim()];
-  const keep = parseIntegerInRange(draft.keep, 1, 24);
+  const keep = parseIntegerInRange(draft.keep, 1, MAX_KEPT_VERSIONS);
   // A displayed URL lacks its credentials, so only an edited one is sent.
   const body = {
     ...(url !== initial.url && { url }),

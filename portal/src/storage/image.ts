@@ -4,6 +4,10 @@ import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
 
 const CHUNK_BYTES = 4 << 20;
+const HEAD_BYTES = 64 << 10;
+const SECTOR_BYTES = 512;
+const VHD_FOOTER_BYTES = 512;
+const TAR_MAGIC_OFFSET = 257;
 /** Format signatures and their offsets. Hosts never probe the format, so the form suggests one. */
 const SIGNATURES = [
   ["qcow2", 0, "QFI\xfb"],
@@ -53,16 +57,16 @@ const textOf = async (part: Blob) => Array.from(await bytesOf(part), (byte) => S
 
 /** Returns no format for a file that is not a usable image. */
 export async function formatOf(file: Blob): Promise<string | undefined> {
-  const head = await textOf(file.slice(0, 1 << 16));
+  const head = await textOf(file.slice(0, HEAD_BYTES));
   // A fixed VHD has its signature only in its footer.
-  if ((await textOf(file.slice(-512))).startsWith("conectix")) return undefined;
-  if (UNSUPPORTED_SIGNATURES.some((magic) => head.startsWith(magic)) || head.startsWith("ustar", 257)) return undefined;
+  if ((await textOf(file.slice(-VHD_FOOTER_BYTES))).startsWith("conectix")) return undefined;
+  if (UNSUPPORTED_SIGNATURES.some((magic) => head.startsWith(magic)) || head.startsWith("ustar", TAR_MAGIC_OFFSET)) return undefined;
   return SIGNATURES.find(([, offset, magic]) => head.startsWith(magic, offset))?.[0];
 }
 
 /** A guest can write any signature into a raw disk, so a name that specifies raw wins. Any other name must match the content. */
 export async function formatOfFile(file: File): Promise<string | undefined> {
-  if (RAW_NAME.test(file.name) && file.size % 512 === 0) return "raw";
+  if (RAW_NAME.test(file.name) && file.size % SECTOR_BYTES === 0) return "raw";
   const format = await formatOf(file);
   return format === "raw" && CONTAINER_NAME.test(file.name) ? undefined : format;
 }

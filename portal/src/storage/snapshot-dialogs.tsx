@@ -25,6 +25,7 @@ const FIELDS = {
   Domain: "storage",
 };
 const HOUR_MINUTES = 60;
+const DEFAULT_KEPT_SNAPSHOTS = 7;
 const INTERVALS_MINUTES = [15, 30, HOUR_MINUTES, 4 * HOUR_MINUTES, 12 * HOUR_MINUTES, 24 * HOUR_MINUTES, 7 * 24 * HOUR_MINUTES];
 
 const post = (path: string, body: object) => ({ method: "POST" as const, path, body });
@@ -91,7 +92,7 @@ export function DeleteSnapshot({ vm, snapshot, ...dialogProps }: Omit<RestorePro
 export function ScheduleSnapshots({ vm, schedule, ...dialogProps }: DialogBaseProps & { vm: string; schedule: VmSnapshots["schedule"] }) {
   const catalog = useCatalog();
   const texts = catalog.vmSnapshots;
-  const initial = { every: String(schedule?.every_minutes ?? 24 * HOUR_MINUTES), keep: String(schedule?.keep ?? 7) };
+  const initial = { every: String(schedule?.every_minutes ?? 24 * HOUR_MINUTES), keep: String(schedule?.keep ?? DEFAULT_KEPT_SNAPSHOTS) };
   const path = `/v1/vms/${vm}/snapshot-schedule`;
   const request = ({ every, keep }: typeof initial) => {
     if (every === "") return schedule ? { method: "DELETE" as const, path } : null;

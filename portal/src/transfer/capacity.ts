@@ -5,6 +5,7 @@ import { TransferError } from "./errors.ts";
 import type { Source } from "./source.ts";
 
 const GIB = 2 ** 30;
+const SECTOR_BYTES = 512;
 
 export interface Capacity {
   bytes: number;
@@ -33,7 +34,7 @@ export function capacityOf(source: Source, file: string | null): Capacity | unde
 }
 
 export function checkRawSize(name: string, bytes: number, capacity: Capacity | undefined): void {
-  if (capacity && capacity.bytes - bytes >= (capacity.isRounded ? GIB : 512)) {
+  if (capacity && capacity.bytes - bytes >= (capacity.isRounded ? GIB : SECTOR_BYTES)) {
     throw new TransferError((texts) => texts.belowCapacity(name, bytes, capacity.bytes));
   }
 }

@@ -10,6 +10,9 @@ import { entriesFor, type ManifestEntry } from "./manifest.ts";
 import { baseName, findMember, type Source } from "./source.ts";
 
 const HEAD_BYTES = 1 << 16;
+const SECTOR_BYTES = 512;
+const CHUNK_SUFFIX_DIGITS = 9;
+const GZIP_MAGIC = "\x1f\x8b\x08";
 const QCOW2 = { headerBytes: 72, backingOffset: 8, encryption: 32, snapshots: 60 };
 
 export type ImportImage = Schema<"ImportImage">;
@@ -44,7 +47,9 @@ function chunksOf(source: Source, name: string): Part[] {
   const prefix = `${baseName(name)}.`;
   const fileNames = [...source.members.map(({ path }) => path), ...source.manifest.map(({ file }) => file)].map(baseName);
   const chunks = new Set(fileNames.filter((it) => it.startsWith(prefix) && /^\d{9}$/.test(it.slice(prefix.length))));
-  return Array.from({ length: Math.max(1, chunks.size) }, (_, index) => partOf(source, `${name}.${String(index).padStart(9, "0")}`));
+  return Array.from({ length: Math.max(1, chunks.size) }, (_, index) =>
+    partOf(source, `${name}.${String(index).padStart(CHUNK_SUFFIX_DIGITS, "0")}`),
+  );
 }
 
 function partOf(source: Source, name: string): Part {
@@ -90,7 +95,7 @@ function flatExtent(source: Source, name: string, descriptor: string, isAmbiguou
   // Descriptors of the same name also give their extents the same name.
   if (isAmbiguous) throw new TransferError((texts) => texts.ambiguousFile(file));
   const part = partOf(source, file);
-  if (part.content.size !== Number(sectors) * 512) throw new TransferError((texts) => texts.wrongSize(file));
+  if (part.content.size !== Number(sectors) * SECTOR_BYTES) throw new TransferError((texts) => texts.wrongSize(file));
   return { ...part, name: file, chunks: [], declared: "raw", isGzip: false };
 }
 
@@ -119,7 +124,7 @@ async function inspect(source: Source, image: ImportImage, allImages: readonly I
   const { name } = located;
   // A guest controls every byte of a raw disk, so no signature in one may decide how it is read.
   const isRaw = located.declared === "raw" || /-flat\.vmdk$/i.test(name);
-  const hasGzipMagic = hasMagic(await bytesOf(located.content.slice(0, 3)), "\x1f\x8b\x08");
+  const hasGzipMagic = hasMagic(await bytesOf(located.content.slice(0, GZIP_MAGIC.length)), GZIP_MAGIC);
   const file = { ...located, isGzip: located.isGzip || (hasGzipMagic && (!isRaw || image.gzip || /\.gz$/i.test(name))) };
   const head = await headOf(file);
   if (head.length === 0) throw new TransferError((texts) => texts.wrongSize(name));

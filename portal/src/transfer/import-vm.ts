@@ -17,6 +17,7 @@ import { byteCounter, type Monitor, untilAborted, withRetries } from "./progress
 import { spool, type Spooled } from "./spool.ts";
 
 const VARIABLES_DEVICE = "efivars";
+const SECTOR_BYTES = 512;
 
 export type Definition = Schema<"ImportPreview">["definition"];
 
@@ -47,7 +48,7 @@ export function vmRequest({ definition, variables }: ImportPlan, paths?: { disks
 
 function diskBody(source: DiskSource, storage: string, spooled?: Spooled): object {
   const storageField = storage !== "" && { storage };
-  if ("emptyBytes" in source) return { ...storageField, bytes: roundUp(source.emptyBytes, 512) };
+  if ("emptyBytes" in source) return { ...storageField, bytes: roundUp(source.emptyBytes, SECTOR_BYTES) };
   return { ...storageField, upload: { format: source.file.format, bytes: (spooled ?? source.file).content.size, sha256: spooled?.sha256 } };
 }
 

@@ -9,6 +9,8 @@ const HEADERS_MAX = 100_000;
 /** The offset and length of the header's fields. */
 const FIELDS = { name: [0, 100], size: [124, 12], checksum: [148, 8], type: [156, 1], prefix: [345, 155] } as const;
 const MAGIC_OFFSET = 257;
+const BASE_256_FLAG = 0x80;
+const ASCII_SPACE = 0x20;
 const REGULAR_TYPES = ["", "0", "7"];
 /** A GNU long name or link name, and a pax header for the next member or for all. */
 const EXTENSION_TYPES = ["L", "K", "x", "g"];
@@ -24,7 +26,7 @@ const sumOf = (bytes: Uint8Array) => bytes.reduce((sum, byte) => sum + byte, 0);
 
 /** Reads an octal number, or GNU's base 256 for 8 GiB and more. Returns NaN for anything else. */
 function numberOf(field: Uint8Array): number {
-  if (field[0] === 0x80) return field.subarray(1).reduce((value, byte) => value * 256 + byte, 0);
+  if (field[0] === BASE_256_FLAG) return field.subarray(1).reduce((value, byte) => value * 256 + byte, 0);
   const digits = textOf(field).trim();
   return /^[0-7]*$/.test(digits) ? parseInt(digits || "0", 8) : NaN;
 }
@@ -32,7 +34,7 @@ function numberOf(field: Uint8Array): number {
 /** The checksum counts its own field as spaces. */
 function hasValidChecksum(header: Uint8Array): boolean {
   const field = fieldOf(header, "checksum");
-  return numberOf(field) === sumOf(header) - sumOf(field) + field.length * 0x20;
+  return numberOf(field) === sumOf(header) - sumOf(field) + field.length * ASCII_SPACE;
 }
 
 /** GNU's format has another magic, and other data in place of the prefix. */
@@ -45,7 +47,7 @@ function pathOf(header: Uint8Array): string {
 function paxRecords(data: Uint8Array): [key: string, value: string][] | null {
   const records: [string, string][] = [];
   for (let rest = data; rest.length > 0 && rest[0] !== 0;) {
-    const length = Number(textOf(rest.subarray(0, Math.max(0, rest.indexOf(0x20)))));
+    const length = Number(textOf(rest.subarray(0, Math.max(0, rest.indexOf(ASCII_SPACE)))));
     const [, key, value = ""] = /^\d+ ([^=]+)=(.*)\n$/s.exec(new TextDecoder().decode(rest.subarray(0, length))) ?? [];
     if (key === undefined) return null;
     records.push([key, value]);

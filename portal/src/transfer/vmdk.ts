@@ -13,6 +13,24 @@ const TABLE_BYTES = TABLE_ENTRIES * GRAIN_BYTES;
 /** Table entries are 32-bit sector numbers. */
 const FILE_SECTORS_MAX = 2 ** 32;
 const GRAIN_MARKER_BYTES = 12;
+const HEADER_OFFSETS = {
+  version: 4,
+  flags: 8,
+  capacity: 12,
+  grainSize: 20,
+  descriptorOffset: 28,
+  descriptorSize: 36,
+  numGTEsPerGT: 44,
+  gdOffset: 56,
+  overHead: 64,
+  endLineChars: 73,
+  compressAlgorithm: 77,
+};
+const MARKER_OFFSETS = { size: 8, type: 12 };
+const VERSION = 3;
+const COMPRESSION_DEFLATE = 1;
+const ENTRY_BYTES = 4;
+const GEOMETRY = { heads: 16, sectors: 63 };
 const MARKERS = { end: 0, table: 1, directory: 2, footer: 3 };
 /** A valid newline test, compressed grains, and markers. */
 const FLAGS = 0x30001;
@@ -37,17 +55,17 @@ function header(capacitySectors: number, directorySector: bigint): Bytes {
   const sector = new Uint8Array(SECTOR_BYTES);
   const view = viewOf(sector);
   sector.set(encode("KDMV"));
-  view.setUint32(4, 3, true); // version
-  view.setUint32(8, FLAGS, true);
-  view.setBigUint64(12, BigInt(capacitySectors), true);
-  view.setBigUint64(20, BigInt(GRAIN_SECTORS), true);
-  view.setBigUint64(28, 1n, true); // descriptorOffset
-  view.setBigUint64(36, 1n, true); // descriptorSize
-  view.setUint32(44, TABLE_ENTRIES, true);
-  view.setBigUint64(56, directorySector, true);
-  view.setBigUint64(64, BigInt(GRAIN_SECTORS), true); // overHead
-  sector.set(encode("\n \r\n"), 73);
-  view.setUint16(77, 1, true); // compressAlgorithm: deflate
+  view.setUint32(HEADER_OFFSETS.version, VERSION, true);
+  view.setUint32(HEADER_OFFSETS.flags, FLAGS, true);
+  view.setBigUint64(HEADER_OFFSETS.capacity, BigInt(capacitySectors), true);
+  view.setBigUint64(HEADER_OFFSETS.grainSize, BigInt(GRAIN_SECTORS), true);
+  view.setBigUint64(HEADER_OFFSETS.descriptorOffset, 1n, true);
+  view.setBigUint64(HEADER_OFFSETS.descriptorSize, 1n, true);
+  view.setUint32(HEADER_OFFSETS.numGTEsPerGT, TABLE_ENTRIES, true);
+  view.setBigUint64(HEADER_OFFSETS.gdOffset, directorySector, true);
+  view.setBigUint64(HEADER_OFFSETS.overHead, BigInt(GRAIN_SECTORS), true);
+  sector.set(encode("\n \r\n"), HEADER_OFFSETS.endLineChars);
+  view.setUint16(HEADER_OFFSETS.compressAlgorithm, COMPRESSION_DEFLATE, true);
   return sector;
 }
 
@@ -68,7 +86,7 @@ function descriptor(capacitySectors: number): Bytes {
     "#DDB",
     "",
     'ddb.virtualHWVersion = "4"',
-    `ddb.geometry.cylinders = "${Math.floor(capacitySectors / (16 * 63))}"`,
+    `ddb.geometry.cylinders = "${Math.floor(capacitySectors / (GEOMETRY.heads * GEOMETRY.sectors))}"`,
     'ddb.geometry.heads = "16"',
     'ddb.geometry.sectors = "63"',
     'ddb.adapterType = "ide"',
@@ -88,7 +106,7 @@ async function grainRecord(offset: number, data: Bytes): Promise<Bytes> {
   const [compressed] = await Promise.all([new Response(readable).arrayBuffer(), writer.write(grain), writer.close()]);
   const record = new Uint8Array(roundUp(GRAIN_MARKER_BYTES + compressed.byteLength, SECTOR_BYTES));
   viewOf(record).setBigUint64(0, BigInt(offset / SECTOR_BYTES), true);
-  viewOf(record).setUint32(8, compressed.byteLength, true);
+  viewOf(record).setUint32(MARKER_OFFSETS.size, compressed.byteLength, true);
   record.set(new Uint8Array(compressed), GRAIN_MARKER_BYTES);
   return record;
 }
@@ -98,7 +116,7 @@ function metadataRecord(type: keyof typeof MARKERS, content: Uint8Array): Bytes 
   const sectors = Math.ceil(content.length / SECTOR_BYTES);
   const record = new Uint8Array((1 + sectors) * SECTOR_BYTES);
   viewOf(record).setBigUint64(0, BigInt(sectors), true);
-  viewOf(record).setUint32(12, MARKERS[type], true);
+  viewOf(record).setUint32(MARKER_OFFSETS.type, MARKERS[type], true);
   record.set(content, SECTOR_BYTES);
   return record;
 }
@@ -106,7 +124,7 @@ function metadataRecord(type: keyof typeof MARKERS, content: Uint8Array): Bytes 
 /** `parts` are in ascending order. What they omit reads as zeros. */
 export async function* streamOptimizedVmdk(diskBytes: number, parts: AsyncIterable<DiskData>): AsyncGenerator<Bytes> {
   const capacitySectors = Math.ceil(diskBytes / SECTOR_BYTES);
-  const directory = new Uint8Array(4 * Math.ceil(diskBytes / TABLE_BYTES));
+  const directory = new Uint8Array(ENTRY_BYTES * Math.ceil(diskBytes / TABLE_BYTES));
   let table = null as GrainTable | null;
   let nextSector = 0;
   const advancePast = (record: Bytes) => {
@@ -115,7 +133,7 @@ export async function* streamOptimizedVmdk(diskBytes: number, parts: AsyncIterab
     return record;
   };
   const tableRecord = ({ index, entries }: GrainTable) => {
-    viewOf(directory).setUint32(4 * index, nextSector + 1, true);
+    viewOf(directory).setUint32(ENTRY_BYTES * index, nextSector + 1, true);
     return advancePast(metadataRecord("table", entries));
   };
 
@@ -128,9 +146,9 @@ export async function* streamOptimizedVmdk(diskBytes: number, parts: AsyncIterab
       const index = Math.floor(offset / TABLE_BYTES);
       if (table?.index !== index) {
         if (table) yield tableRecord(table);
-        table = { index, entries: new Uint8Array(4 * TABLE_ENTRIES) };
+        table = { index, entries: new Uint8Array(ENTRY_BYTES * TABLE_ENTRIES) };
       }
-      viewOf(table.entries).setUint32(4 * ((offset % TABLE_BYTES) / GRAIN_BYTES), nextSector, true);
+      viewOf(table.entries).setUint32(ENTRY_BYTES * ((offset % TABLE_BYTES) / GRAIN_BYTES), nextSector, true);
       yield advancePast(await grainRecord(offset, data));
     }
   }

@@ -10,6 +10,8 @@ use crate::reasons;
 use crate::state::{Desired, State, StopMode};
 use crate::storage::{DiskId, disks_of};
 
+const DEFAULT_CHECK_TIMEOUT_S: u32 = 600;
+
 /// The time that a drill gets in addition to its timeout, to read the definition and to start the guest.
 const SETUP_TIMEOUT_MS: u64 = 10 * MINUTE_MS;
 /// A failed drill is repeated with the first backup that is made this much later.
@@ -27,7 +29,7 @@ pub struct DrillCheck {
 
 impl Default for DrillCheck {
     fn default() -> DrillCheck {
-        DrillCheck { console_text: None, timeout_s: 600 }
+        DrillCheck { console_text: None, timeout_s: DEFAULT_CHECK_TIMEOUT_S }
     }
 }
 

@@ -8,6 +8,8 @@ use utoipa::ToSchema;
 use crate::ids::VmId;
 use crate::state::State;
 
+const MIN_RPO_MARGIN_MINUTES: u32 = 30;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupSchedule {
     pub repository: String,
@@ -76,6 +78,6 @@ impl BackupTiming {
     /// The interval, plus time for a backup to wait and to run.
     pub fn default_rpo_minutes(self) -> u32 {
         let interval = self.interval_minutes();
-        interval.saturating_add((interval / 2).max(30))
+        interval.saturating_add((interval / 2).max(MIN_RPO_MARGIN_MINUTES))
     }
 }

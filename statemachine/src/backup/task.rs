@@ -11,6 +11,9 @@ use crate::state::State;
 use crate::storage::{DomainId, DomainPhase, JobId, Progress, Snapshot, SnapshotId, VolumeId};
 use crate::view::is_up;
 
+const HOT_PLUG_WAIT_MINUTES: u64 = 1;
+const MAX_WAIT_MINUTES: u64 = 6 * 60;
+
 /// The id of a task is the seq of the batch that ordered it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupTask {
@@ -166,8 +169,11 @@ impl BackupTask {
     /// Whether a backup should stop waiting for its VM to finish a migration or a job. A hot-plug ends within seconds,
     /// or the guest ignores it.
     pub(crate) fn has_waited_too_long(&self, state: &State, now_ms: u64) -> bool {
-        let timeout_minutes =
-            if self.work.vm().is_some_and(|vm| state.has_pending_disk_hot_plug(vm)) { 1 } else { 6 * 60 };
+        let timeout_minutes = if self.work.vm().is_some_and(|vm| state.has_pending_disk_hot_plug(vm)) {
+            HOT_PLUG_WAIT_MINUTES
+        } else {
+            MAX_WAIT_MINUTES
+        };
         now_ms.saturating_sub(self.ordered_ms) > timeout_minutes * super::MINUTE_MS
     }
 

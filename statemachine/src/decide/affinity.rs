@@ -11,6 +11,8 @@ use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Affinity, AffinityGroup, Created, Probe, State, VmScheduling};
 
+const MAX_PRIORITY: u8 = 100;
+
 pub(super) fn create(
     context: &Context<'_>,
     name: &str,
@@ -188,7 +190,7 @@ fn find_root(parents: &BTreeMap<VmId, VmId>, vm: VmId) -> VmId {
 }
 
 fn priority(priority: u8) -> Result<(), Rejection> {
-    match (1..=100).contains(&priority) {
+    match (1..=MAX_PRIORITY).contains(&priority) {
         true => Ok(()),
         false => Err(validate::invalid("priority", reasons::PRIORITY_OUT_OF_RANGE)),
     }

@@ -17,6 +17,10 @@ use crate::state::{
     HostProcessor, Liveness, Permit, SignedInBy, TokenPurpose, TokenStatus,
 };
 
+const MAX_VERSION_BYTES: usize = 64;
+const MAX_SERIAL_BYTES: usize = 64;
+const SPM_PRIORITIES: std::ops::RangeInclusive<i8> = -1..=10;
+
 /// The most hosts in a site. openraft replicates to the voters and four standby learners, and all other hosts pull the
 /// log. Measured with 500.
 pub const HOSTS_MAX: usize = 500;
@@ -29,7 +33,7 @@ pub(super) fn check_candidate(candidate: &HostCandidate) -> Result<(), Rejection
 fn check_identity(candidate: &HostCandidate) -> Result<(), Rejection> {
     validate::name("host name", &candidate.name)?;
     validate::address(&candidate.address)?;
-    validate::text("version", &candidate.facts.version, 64)
+    validate::text("version", &candidate.facts.version, MAX_VERSION_BYTES)
 }
 
 /// With one witness at most, every majority of the voters includes a host that has the CA key.
@@ -119,7 +123,7 @@ pub(super) fn certificate_issue(
     not_after_ms: u64,
 ) -> Result<Decided, Rejection> {
     context.host(host)?;
-    validate::text("serial", serial, 64)?;
+    validate::text("serial", serial, MAX_SERIAL_BYTES)?;
     Ok(Decided::one(CertificateIssued { host, serial: serial.to_owned(), fingerprint, not_after_ms }))
 }
 
@@ -251,7 +255,7 @@ pub(super) fn change(context: &Context<'_>, host: HostId, change: &HostChange) -
     if let Some(priority) = change.spm_priority
         && priority != stored_host.spm_priority
     {
-        if !(-1..=10).contains(&priority) {
+        if !SPM_PRIORITIES.contains(&priority) {
             return Err(validate::invalid("SPM priority", reasons::SPM_PRIORITY_OUT_OF_RANGE));
         }
         events.push(HostSpmPriorityChanged { host, priority }.into());
@@ -326,7 +330,7 @@ pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts
         }
         _ => validate::capacity(&facts.capacity)?,
     }
-    validate::text("version", &facts.version, 64)?;
+    validate::text("version", &facts.version, MAX_VERSION_BYTES)?;
     if facts.boot != report.boot {
         return Err(validate::invalid("boot id", reasons::BOOT_ID_MISMATCH));
     }

@@ -11,6 +11,8 @@ use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{FenceDevice, Liveness, PowerAction, PowerOutcome};
 
+const MAX_IDENTIFIER_BYTES: usize = 64;
+
 pub(super) fn set_device(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<Decided, Rejection> {
     context.host(host)?;
     check(device)?;
@@ -147,7 +149,7 @@ fn check(device: &FenceDevice) -> Result<(), Rejection> {
         text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-".contains(&byte))
     };
     // The agent is the name of a binary that runs as root.
-    if !agent.starts_with("fence_") || !is_identifier(agent) || agent.len() > 64 {
+    if !agent.starts_with("fence_") || !is_identifier(agent) || agent.len() > MAX_IDENTIFIER_BYTES {
         return Err(validate::invalid("agent", reasons::FENCE_AGENT_INVALID));
     }
     if NON_POWER_AGENTS.contains(&agent.as_str()) {
@@ -158,7 +160,7 @@ fn check(device: &FenceDevice) -> Result<(), Rejection> {
         return Err(validate::invalid("options", reasons::too_many_items(&FenceDevice::MAX_OPTIONS)));
     }
     for key in options.keys().chain(secrets.keys()) {
-        if key.is_empty() || key.len() > 64 || !is_identifier(key) {
+        if key.is_empty() || key.len() > MAX_IDENTIFIER_BYTES || !is_identifier(key) {
             return Err(validate::invalid("options", reasons::fence_option_invalid(&format!("{key:?}"), &agent)));
         }
         if let Some(why) = forbidden_option_reason(key, options.get(key).map(String::as_str)) {

@@ -11,6 +11,8 @@ use crate::rejection::Rejection;
 use crate::state::{AbortReason, ExitReason, Fingerprint, Permit, SignedInBy};
 use crate::storage::{Domain, DomainPhase};
 
+const MAX_EVENTS_PER_GUEST: usize = 5;
+
 /// The most events in one batch. At 79 bytes for the largest event, this stays below the batch limit of 1 MiB.
 pub(super) const EVENTS_MAX: usize = 8_000;
 
@@ -50,7 +52,7 @@ pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> R
     let hosts = context.state.hosts.iter().map(|(id, _)| *id);
     for lost_host in hosts.filter(|id| *id != context.request.origin && id.0 < recovery_seq.0) {
         for (vm, _, Permit { epoch, host, .. }) in context.state.permits_on(lost_host) {
-            if events.len() + 5 > EVENTS_MAX {
+            if events.len() + MAX_EVENTS_PER_GUEST > EVENTS_MAX {
                 return Ok(Decided::many(events));
             }
             let (counter, reason, detail) = (0, ExitReason::HostGone, String::new());

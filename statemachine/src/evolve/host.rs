@@ -10,6 +10,10 @@ use crate::state::{
 };
 use crate::{event, fencing};
 
+const DEFAULT_SPM_PRIORITY: i8 = 5;
+const HOST_LOSS_LEVEL: u32 = 5;
+const FENCING_HISTORY_LEVEL: u32 = 6;
+
 pub(super) fn joined(state: &mut State, e: &event::HostJoined) {
     let host = Host {
         name: e.candidate.name.clone(),
@@ -22,7 +26,7 @@ pub(super) fn joined(state: &mut State, e: &event::HostJoined) {
         report_counter: 0,
         administrative: AdministrativeState::Active,
         liveness: Liveness::New,
-        spm_priority: 5,
+        spm_priority: DEFAULT_SPM_PRIORITY,
         usage: HostUsage::default(),
         failure_domain: String::new(),
     };
@@ -164,7 +168,7 @@ pub(super) fn power_ordered(state: &mut State, e: &event::HostPowerOrdered, at: 
 /// Records a loss for each unreachable host that has none. For hosts that failed before level 5, it starts with that
 /// level.
 pub(super) fn record_losses(state: &mut State, at: At) {
-    if state.feature_level() < 5 {
+    if state.feature_level() < HOST_LOSS_LEVEL {
         return;
     }
     let is_newly_lost = |id: &HostId, host: &Host| host.liveness == Liveness::Unreachable && !state.losses.contains(id);
@@ -178,7 +182,7 @@ pub(super) fn record_losses(state: &mut State, at: At) {
 pub(super) fn fenced(state: &mut State, e: &event::HostFenced, at: At) {
     let is_first_evidence = state.losses.get(&e.host).is_some_and(|loss| loss.evidence.is_none());
     state.losses.update(&e.host, |loss| loss.evidence = Some(e.evidence));
-    if is_first_evidence && state.feature_level() >= 6 {
+    if is_first_evidence && state.feature_level() >= FENCING_HISTORY_LEVEL {
         let mut fencing_times = state.fencings.get(&e.host).cloned().unwrap_or_default();
         fencing_times.push(at.at_ms);
         let excess_count = fencing_times.len().saturating_sub(fencing::REPEATED_FENCING_COUNT);

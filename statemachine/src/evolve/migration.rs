@@ -6,6 +6,8 @@ use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{AdministrativeState, Evacuee, Migration, MigrationPhase, Permit, State};
 
+const FAILBACK_LEVEL: u32 = 5;
+
 pub(super) fn started(state: &mut State, e: &event::MigrationStarted, at: At) {
     let migration = Migration {
         id: at.seq.into(),
@@ -54,7 +56,7 @@ fn update_evacuee(state: &mut State, e: &event::MigrationCommitted) {
     let original_host = state.evacuees.get(&e.vm).map(|evacuee| evacuee.from);
     if !is_evacuating || original_host == Some(e.to) {
         state.evacuees.remove(&e.vm);
-    } else if original_host.is_none() && state.feature_level() >= 5 {
+    } else if original_host.is_none() && state.feature_level() >= FAILBACK_LEVEL {
         state.evacuees.insert(e.vm, Evacuee { from: e.from, is_called: false });
     }
 }

@@ -8,6 +8,9 @@ use crate::state::{
     HostUpgrade, Liveness, Session, Site, State, Token, TokenStatus, UpgradeStep,
 };
 
+const TOKEN_PRUNING_LEVEL: u32 = 4;
+const MAX_PRUNED_PER_EVENT: usize = 2;
+
 pub(super) fn initialised(state: &mut State, e: &event::SiteInitialised) {
     state.site = Some(Site {
         id: e.site,
@@ -144,11 +147,11 @@ pub(super) fn signed_in(state: &mut State, e: &event::SignedIn, at: At) {
 
 /// Evicts unusable tokens, oldest first, and at most two for each new token.
 fn forget_old_tokens(state: &mut State, now_ms: u64) {
-    if state.feature_level() < 4 || state.tokens.len() <= Token::KEPT {
+    if state.feature_level() < TOKEN_PRUNING_LEVEL || state.tokens.len() <= Token::KEPT {
         return;
     }
     let expired_tokens = state.tokens.iter().filter(|(_, token)| token.fault(now_ms).is_some()).map(|(id, _)| *id);
-    for token in expired_tokens.take(2).collect::<Vec<_>>() {
+    for token in expired_tokens.take(MAX_PRUNED_PER_EVENT).collect::<Vec<_>>() {
         remove_token(state, token);
     }
 }

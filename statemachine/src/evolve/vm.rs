@@ -10,6 +10,10 @@ use crate::state::{
     RunStrategy, Scope, ShutdownPurpose, State, StopMode, Vm, VmSpec,
 };
 
+const RESTART_BACKOFF_LEVEL: u32 = 4;
+const DISK_FAULT_BACKOFF_LEVEL: u32 = 6;
+const FIRST_RUN_LEVEL: u32 = 8;
+
 pub(super) fn defined(state: &mut State, e: &event::VmDefined, at: At) {
     let vm = Vm {
         name: e.name.clone(),
@@ -254,7 +258,7 @@ pub(super) fn observed_status(state: &mut State, e: &event::VmObservedStatus, at
 
 fn record_first_run(state: &mut State, vm: VmId, at: At) {
     let has_variables = running_spec(state, vm).is_some_and(|spec| spec.machine.has_variables());
-    if has_variables && state.feature_level() >= 8 && !state.begun.contains(&vm) {
+    if has_variables && state.feature_level() >= FIRST_RUN_LEVEL && !state.begun.contains(&vm) {
         state.begun.insert(vm, at.seq);
     }
 }
@@ -278,12 +282,12 @@ pub(super) fn observed_exit(state: &mut State, e: &event::VmObservedExit, at: At
 /// An unexpected exit increases the restart backoff.
 fn record_restart_backoff(state: &mut State, exit: &event::VmObservedExit, at: At) {
     let should_run = state.vms.get(&exit.vm).is_some_and(|vm| vm.desired == Desired::Running);
-    if state.feature_level() < 4 || !should_run || state.shutdowns.contains(&exit.host) {
+    if state.feature_level() < RESTART_BACKOFF_LEVEL || !should_run || state.shutdowns.contains(&exit.host) {
         return;
     }
     let backoff = state.setbacks.get(&exit.vm).cloned().unwrap_or_default();
     // Its storage may be accessible from another host.
-    let lost_storage = state.feature_level() >= 6 && state.disk_faults.contains(&exit.vm);
+    let lost_storage = state.feature_level() >= DISK_FAULT_BACKOFF_LEVEL && state.disk_faults.contains(&exit.vm);
     let failed_on = (lost_storage || exit.reason == ExitReason::StartFailed).then_some(exit.host);
     state.setbacks.insert(exit.vm, backoff.again(at.at_ms, failed_on));
 }

@@ -13,6 +13,15 @@ use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Liveness, Nic, State, Vm};
 
+const DNS_PORT: u16 = 53;
+const DHCP_SERVER_PORT: u16 = 67;
+const DHCP_CLIENT_PORT: u16 = 68;
+const DHCPV6_CLIENT_PORT: u16 = 546;
+const DHCPV6_SERVER_PORT: u16 = 547;
+const TEREDO_PREFIX: (u16, u16) = (0x2001, 0);
+const SIX_TO_FOUR_PREFIX: u16 = 0x2002;
+const GLOBAL_UNICAST_SEGMENTS: std::ops::RangeInclusive<u16> = 0x2000..=0x3fff;
+
 /// One end of a connection: a VM, an address, or a VM with the address that its guest uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Endpoint {
@@ -306,7 +315,7 @@ impl State {
         if self.is_gateway_of(peer, local) {
             return result(Verdict::Allowed, reasons::TRAFFIC_WITH_GATEWAY.to_owned());
         }
-        let dhcp_port = if direction == TrafficDirection::In { 68 } else { 67 };
+        let dhcp_port = if direction == TrafficDirection::In { DHCP_CLIENT_PORT } else { DHCP_SERVER_PORT };
         if (connection.protocol, connection.port) == (IpProtocol::Udp, dhcp_port) && !connection.is_ipv6 {
             return result(Verdict::Allowed, reasons::TRAFFIC_DHCP_CLIENT.to_owned());
         }
@@ -383,7 +392,11 @@ impl State {
                 return without_nat(Verdict::Blocked, failure.detail.clone());
             }
         }
-        let dhcp_ports = if connection.is_ipv6 { [546, 547] } else { [67, 68] };
+        let dhcp_ports = if connection.is_ipv6 {
+            [DHCPV6_CLIENT_PORT, DHCPV6_SERVER_PORT]
+        } else {
+            [DHCP_SERVER_PORT, DHCP_CLIENT_PORT]
+        };
         let is_dhcp = connection.protocol == IpProtocol::Udp && dhcp_ports.contains(&connection.port);
         if let Some((name, _)) = overlays.0.filter(|_| is_dhcp && !self.is_gateway_of(target, source)) {
             return without_nat(Verdict::Blocked, reasons::traffic_dhcp_blocked(&name));
@@ -454,8 +467,8 @@ impl State {
         let ip: Option<Ipv4Addr> = to.and_then(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None });
         if ip == Some(network.gateway()) {
             let is_served = !connection.protocol.has_ports()
-                || connection.port == 53
-                || (connection.protocol, connection.port) == (IpProtocol::Udp, 67);
+                || connection.port == DNS_PORT
+                || (connection.protocol, connection.port) == (IpProtocol::Udp, DHCP_SERVER_PORT);
             let verdict = if is_served { Verdict::Allowed } else { Verdict::Blocked };
             return (verdict, reasons::traffic_gateway_port_closed(&name));
         }
@@ -509,7 +522,7 @@ impl State {
 /// Whether the address is global, and neither Teredo nor 6to4, which embed an IPv4 address.
 fn is_native_global(ip: Ipv6Addr) -> bool {
     let [first, second, ..] = ip.segments();
-    first >> 13 == 1 && (first, second) != (0x2001, 0) && first != 0x2002
+    GLOBAL_UNICAST_SEGMENTS.contains(&first) && (first, second) != TEREDO_PREFIX && first != SIX_TO_FOUR_PREFIX
 }
 
 /// The filter applies to both ends, because the target responds.

@@ -11,6 +11,8 @@ use utoipa::ToSchema;
 
 use super::{HostNetworkOptions, PhysicalNetwork};
 
+const POINT_TO_POINT_PREFIX_LEN: u8 = 31;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HostNetworkConfig {
@@ -240,8 +242,8 @@ impl HostNetworkConfig {
     fn check_addresses(&self, name: &str, interface: &HostInterface) -> Result<(), String> {
         for address in &interface.addresses {
             let ip = address.addr();
-            let is_network_or_broadcast =
-                address.prefix_len() < 31 && (ip == address.network() || ip == address.broadcast());
+            let is_network_or_broadcast = address.prefix_len() < POINT_TO_POINT_PREFIX_LEN
+                && (ip == address.network() || ip == address.broadcast());
             if !is_unicast(ip)
                 || is_link_local(ip)
                 || address.prefix_len() == 0

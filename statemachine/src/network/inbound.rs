@@ -15,6 +15,8 @@ use crate::ids::{HostId, Seq, VmId};
 use crate::reasons;
 use crate::state::State;
 
+const FLOATING_MAC_PREFIX: [u8; 2] = [0x0e, 0x72];
+
 /// A TCP or UDP port of the hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HostPort {
@@ -75,7 +77,7 @@ pub struct FloatingIp {
 /// The MAC address of a floating IP address. It is the same on every host, so that ARP caches stay valid.
 pub fn floating_mac(ip: Ipv4Addr) -> MacAddr {
     let [a, b, c, d] = ip.octets();
-    MacAddr(0x0e, 0x72, a, b, c, d)
+    MacAddr(FLOATING_MAC_PREFIX[0], FLOATING_MAC_PREFIX[1], a, b, c, d)
 }
 
 impl State {

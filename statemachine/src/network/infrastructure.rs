@@ -11,6 +11,8 @@ use super::servers::Server;
 use crate::digest::Digest;
 use crate::state::State;
 
+const IPV6_SUBNET_PREFIX_LEN: u8 = 64;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Infrastructure {
     pub addresses: BTreeSet<Ipv4Addr>,
@@ -117,5 +119,5 @@ impl Infrastructure {
 
 /// The /64 of an address, from which a machine takes further addresses by itself.
 pub(super) fn subnet_around(ip: Ipv6Addr) -> Ipv6Net {
-    Ipv6Net::new_assert(ip, 64).trunc()
+    Ipv6Net::new_assert(ip, IPV6_SUBNET_PREFIX_LEN).trunc()
 }

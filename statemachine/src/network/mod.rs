@@ -68,6 +68,11 @@ use utoipa::ToSchema;
 use crate::ids::{DataCenterId, HostId};
 use crate::state::State;
 
+const GATEWAY_MAC_PREFIX: [u8; 2] = [0x0e, 0x71];
+const DEFAULT_PREFIX_LEN: u8 = 20;
+const ENCRYPTED_PORT_OFFSET: u16 = 1;
+const PLAIN_PORT_OFFSET: u16 = 2;
+
 /// A VXLAN overlay that spans the hosts of a data center. NICs refer to it by name, so it cannot be renamed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Network {
@@ -128,7 +133,7 @@ impl Network {
 /// The MAC address of the gateway of the host with this [`HostOverlay::index`]. Guests see index 0 on every host.
 pub fn gateway_mac(index: u16) -> MacAddr {
     let [high, low] = index.to_be_bytes();
-    MacAddr(0x0e, 0x71, 0, 0, high, low)
+    MacAddr(GATEWAY_MAC_PREFIX[0], GATEWAY_MAC_PREFIX[1], 0, 0, high, low)
 }
 
 pub fn overlaps(subnet: Ipv4Net, other: Ipv4Net) -> bool {
@@ -138,7 +143,7 @@ pub fn overlaps(subnet: Ipv4Net, other: Ipv4Net) -> bool {
 /// The overlay's UDP port on a host with this cluster port: the next for WireGuard, and the one after it for plain
 /// VXLAN.
 pub fn overlay_port(cluster_port: u16, encrypted: bool) -> u16 {
-    let offset = if encrypted { 1 } else { 2 };
+    let offset = if encrypted { ENCRYPTED_PORT_OFFSET } else { PLAIN_PORT_OFFSET };
     cluster_port.checked_add(offset).unwrap_or_else(|| cluster_port - offset - 1)
 }
 
@@ -172,7 +177,7 @@ impl State {
         let mut used_subnets: Vec<Ipv4Net> =
             self.networks.values().map(|network| network.subnet).chain(host_subnets).collect();
         used_subnets.extend(routes.iter().chain(self.floating_ranges.values().map(|range| &range.subnet)));
-        let ranges = RANGES.iter().filter_map(|range| range.parse::<Ipv4Net>().ok()?.subnets(20).ok());
+        let ranges = RANGES.iter().filter_map(|range| range.parse::<Ipv4Net>().ok()?.subnets(DEFAULT_PREFIX_LEN).ok());
         ranges.flatten().find(|subnet| used_subnets.iter().all(|other| !overlaps(*subnet, *other)))
     }
 }

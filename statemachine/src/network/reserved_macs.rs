@@ -7,6 +7,8 @@ use super::MacRange;
 use crate::ids::VmId;
 use crate::state::Nic;
 
+const SUBSTITUTE_FIRST_OCTET: u8 = 0x0a;
+
 /// A range that no new MAC pool may overlap.
 pub(crate) struct ReservedMacs {
     pub(crate) range: MacRange,
@@ -54,5 +56,12 @@ pub(crate) fn is_forbidden_mac(mac: MacAddr) -> bool {
 pub(crate) fn substitute_mac(vm: VmId, nic_id: &str) -> Option<MacAddr> {
     let derived = Nic::new(nic_id, "").mac_of(vm);
     // No reserved range starts with 0a, which is also locally administered and unicast.
-    is_forbidden_mac(derived).then_some(MacAddr(0x0a, derived.1, derived.2, derived.3, derived.4, derived.5))
+    is_forbidden_mac(derived).then_some(MacAddr(
+        SUBSTITUTE_FIRST_OCTET,
+        derived.1,
+        derived.2,
+        derived.3,
+        derived.4,
+        derived.5,
+    ))
 }

@@ -11,6 +11,8 @@ use super::reservation::Resources;
 use super::{Candidate, PlacementQuery, RankedHost, UnitRank, filters};
 use crate::state::PolicyName;
 
+const PEERS_DO_NOT_FIT_PENALTY: u64 = 100;
+
 /// Append-only: it is stored in explanations. Names are oVirt's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub enum WeightName {
@@ -63,7 +65,7 @@ fn affinity_unit(query: &PlacementQuery<'_>, candidate_count: usize, policy_unit
         let policy = &query.cluster.scheduling;
         let needed = Resources::of(query.state, policy, query.spec()).and(query.affinity.to_follow);
         let fits = Resources::left(query.state, candidate.id, candidate.host, policy).has(needed);
-        query.affinity.broken_preferences(candidate.id) + if fits { 0 } else { 100 }
+        query.affinity.broken_preferences(candidate.id) + if fits { 0 } else { PEERS_DO_NOT_FIT_PENALTY }
     };
     query.affinity.have_preferences().then_some(Unit { name: WeightName::Affinity, factor, score })
 }

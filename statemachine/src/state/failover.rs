@@ -22,11 +22,24 @@ pub enum FailoverProfile {
 impl FailoverProfile {
     /// Hosts and leaders of different releases must agree on these values, so other values need another profile.
     pub const fn terms(self) -> FailoverTerms {
-        let (heartbeat_ms, lease_ms, slack_ms, drain_ms, watchdog_ms, margin_ms) = match self {
-            FailoverProfile::Default => (1_000, 12_000, 500, 5_000, 10_000, 2_000),
-            FailoverProfile::Fast => (500, 5_000, 0, 2_000, 5_000, 1_000),
-        };
-        FailoverTerms { heartbeat_ms, lease_ms, slack_ms, drain_ms, watchdog_ms, margin_ms }
+        match self {
+            FailoverProfile::Default => FailoverTerms {
+                heartbeat_ms: 1_000,
+                lease_ms: 12_000,
+                slack_ms: 500,
+                drain_ms: 5_000,
+                watchdog_ms: 10_000,
+                margin_ms: 2_000,
+            },
+            FailoverProfile::Fast => FailoverTerms {
+                heartbeat_ms: 500,
+                lease_ms: 5_000,
+                slack_ms: 0,
+                drain_ms: 2_000,
+                watchdog_ms: 5_000,
+                margin_ms: 1_000,
+            },
+        }
     }
 
     pub const fn as_str(self) -> &'static str {

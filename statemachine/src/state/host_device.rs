@@ -14,6 +14,10 @@ use utoipa::ToSchema;
 use super::{HostDeviceRequest, Nic, State, Vm, VmSpec};
 use crate::ids::{HostId, ProjectId, VmId};
 
+const MASS_STORAGE_CLASSES: std::ops::RangeInclusive<u32> = 0x0100..=0x01ff;
+const FIBRE_CHANNEL_CLASS: u32 = 0x0c04;
+const PCI_BRIDGE_CLASS: u32 = 0x0604;
+
 /// The devices of one host. Each list is without duplicates, and in a stable order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HostDevices {
@@ -53,7 +57,8 @@ pub struct HostPciDevice {
 impl HostPciDevice {
     /// Mass storage controllers and Fibre Channel adapters.
     pub fn is_storage_controller(&self) -> bool {
-        matches!(self.class >> 8, 0x0100..=0x01ff | 0x0c04)
+        let class = self.class >> 8;
+        MASS_STORAGE_CLASSES.contains(&class) || class == FIBRE_CHANNEL_CLASS
     }
 }
 
@@ -115,7 +120,9 @@ impl HostDevices {
     /// The functions that the host loses when a guest gets `device`: its IOMMU group, without PCI-to-PCI bridges.
     pub fn group_of<'a>(&'a self, device: &HostPciDevice) -> impl Iterator<Item = &'a HostPciDevice> + use<'a> {
         let group = device.iommu_group;
-        self.pci.iter().filter(move |it| group.is_some() && it.iommu_group == group && it.class >> 8 != 0x0604)
+        self.pci
+            .iter()
+            .filter(move |it| group.is_some() && it.iommu_group == group && it.class >> 8 != PCI_BRIDGE_CLASS)
     }
 }
 

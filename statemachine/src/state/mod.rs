@@ -102,6 +102,8 @@ use std::sync::Arc;
 use crate::digest::Digest;
 use crate::ids::{ClusterId, HostId, TokenId};
 
+const HUGE_PAGE_ACCOUNTING_LEVEL: u32 = 4;
+
 impl State {
     /// Whether the VM has ever run. If an earlier release observed its first start, its last exit is used instead.
     pub fn has_run(&self, vm: VmId) -> bool {
@@ -143,7 +145,7 @@ impl State {
     /// The regular memory that a guest uses on its host, in MiB. Huge pages are reserved in advance and are not part of
     /// the host's capacity; sites below level 4 count them anyway.
     pub fn booked_mib(&self, spec: &VmSpec) -> u64 {
-        let uses_huge_pages = spec.pages != MemoryPages::Any && self.feature_level() >= 4;
+        let uses_huge_pages = spec.pages != MemoryPages::Any && self.feature_level() >= HUGE_PAGE_ACCOUNTING_LEVEL;
         if uses_huge_pages { 0 } else { spec.memory_mib }
     }
 

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::HostId;
 
+const MAX_DOUBLINGS: u32 = 16;
+
 /// Tracks unexpected exits in quick succession. Each one delays the next start further, and failed hosts are avoided.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "Setback")]
@@ -40,7 +42,7 @@ impl RestartBackoff {
 
     /// The delay before the next start: 1 s at first, doubling each time, up to 5 min.
     pub fn wait_ms(&self) -> u64 {
-        let doublings = self.count.saturating_sub(1).min(16);
+        let doublings = self.count.saturating_sub(1).min(MAX_DOUBLINGS);
         (RestartBackoff::MIN_DELAY_MS << doublings).min(RestartBackoff::MAX_DELAY_MS)
     }
 }

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Sealed;
 
+const MAX_DOUBLINGS: u32 = 16;
+
 /// The feature level of TOTP, of `quorate login` with a password, and of the site certificate.
 pub(crate) const AUTH_LEVEL: u32 = 12;
 
@@ -34,7 +36,7 @@ impl Totp {
 
     /// The seconds until the next code is checked, if wrong codes have caused a delay. It doubles with each of them.
     pub fn retry_after_s(&self, now_ms: u64) -> Option<u64> {
-        let doublings = self.failures.checked_sub(FAILURES_BEFORE_DELAY)?.min(16);
+        let doublings = self.failures.checked_sub(FAILURES_BEFORE_DELAY)?.min(MAX_DOUBLINGS);
         let delay_ms = (FIRST_DELAY_MS << doublings).min(MAX_DELAY_MS);
         // The absolute difference, so that a former leader whose clock was years ahead locks no user out.
         let remaining_ms = delay_ms.saturating_sub(now_ms.abs_diff(self.failed_at_ms));

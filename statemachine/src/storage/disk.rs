@@ -10,6 +10,8 @@ use super::{DiskId, DomainId, MIB, TemplateId, VolumeId};
 use crate::ids::VmId;
 use crate::state::{DiskFormat, State, Vm, VmSpec};
 
+const PADDING_ALIGNMENT_BYTES: u64 = 4096;
+
 /// A definition can have this prefix and a disk id in place of a path. Users may type the disk's name instead.
 pub const DISK_PREFIX: &str = "disk:";
 /// The chain length at which snapshots are rejected. The VMM opens a few more layers, which merges and moves need.
@@ -177,7 +179,7 @@ impl State {
         let stored_disk = self.disks.get(&disk).filter(|stored_disk| stored_disk.is_resizable())?;
         let top = stored_disk.top?;
         let volume = self.volumes.get(&top).filter(|volume| volume.allocation != Allocation::Thin)?;
-        let padded_bytes = volume.bytes.next_multiple_of(4096);
+        let padded_bytes = volume.bytes.next_multiple_of(PADDING_ALIGNMENT_BYTES);
         (padded_bytes != volume.bytes && self.job_of_disk(disk).is_none()).then_some((top, padded_bytes))
     }
 

@@ -10,6 +10,10 @@ use crate::ids::{DataCenterId, HostId, Seq};
 use crate::reasons;
 use crate::state::{Liveness, Sealed, State};
 
+const MAX_DEFAULT_CRITICAL_BYTES: u64 = 5 * GIB;
+const DEFAULT_CRITICAL_DIVISOR: u64 = 20;
+const WWID_LENGTHS: std::ops::Range<usize> = 9..128;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Domain {
     pub name: String,
@@ -154,7 +158,7 @@ impl LunName<'_> {
     pub fn parse(name: &str) -> LunName<'_> {
         let is_allowed = |character: char| character.is_ascii_alphanumeric() || "._-:".contains(character);
         let is_wwid =
-            name.starts_with(['1', '2', '3']) && (9..128).contains(&name.len()) && name.chars().all(is_allowed);
+            name.starts_with(['1', '2', '3']) && WWID_LENGTHS.contains(&name.len()) && name.chars().all(is_allowed);
         match name.parse() {
             Ok(number) => LunName::Number(number),
             Err(_) if is_wwid => LunName::Wwid(name),
@@ -207,7 +211,7 @@ impl Domain {
     }
 
     pub fn critical(&self, space: Space) -> u64 {
-        self.critical_bytes.unwrap_or((5 * GIB).min(space.total_bytes / 20))
+        self.critical_bytes.unwrap_or(MAX_DEFAULT_CRITICAL_BYTES.min(space.total_bytes / DEFAULT_CRITICAL_DIVISOR))
     }
 
     pub fn level(&self, space: Space) -> SpaceLevel {

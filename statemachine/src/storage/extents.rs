@@ -7,6 +7,8 @@ use utoipa::ToSchema;
 use super::{Allocation, BlockLayout, DomainId, GIB, MIB, Space, StoredVolume};
 use crate::state::State;
 
+const QCOW2_OVERHEAD_DIVISOR: u64 = 64;
+
 /// The same as in oVirt, so that its logical volumes can be imported in place.
 pub const EXTENT_BYTES: u64 = 128 * MIB;
 /// The initial size of a thin volume.
@@ -47,7 +49,7 @@ impl StoredVolume {
 
     /// qcow2 metadata takes less than 1 %. Only clusters leaked by a crash make an image larger.
     fn full_image_bytes(&self) -> u64 {
-        self.bytes + self.bytes / 64 + MIB
+        self.bytes + self.bytes / QCOW2_OVERHEAD_DIVISOR + MIB
     }
 
     /// The size that a thin top with `used` bytes of data needs before a guest opens it, if it is smaller now.

@@ -6,6 +6,9 @@ use utoipa::ToSchema;
 use super::{DiskId, Image, ImageFormat, Job, JobStep, MIB, VolumeId};
 use crate::state::State;
 
+const QCOW2_OVERHEAD_DIVISOR: u64 = 64;
+const QCOW2_FIXED_OVERHEAD_BYTES: u64 = 16 * MIB;
+
 pub(crate) const OVERWRITE_MODE_LEVEL: u32 = 13;
 
 /// What takes the writes of an overwrite, if not a raw copy of the disk.
@@ -27,7 +30,7 @@ pub struct StagedImage {
 
 /// The size of a fully allocated qcow2 image of a disk, with a margin for its tables.
 pub fn qcow2_file_limit(disk_bytes: u64) -> u64 {
-    (disk_bytes + disk_bytes / 64 + 16 * MIB).next_multiple_of(MIB)
+    (disk_bytes + disk_bytes / QCOW2_OVERHEAD_DIVISOR + QCOW2_FIXED_OVERHEAD_BYTES).next_multiple_of(MIB)
 }
 
 impl Job {

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+const TARGET_REQUESTS_PER_SECOND: u64 = 4;
+
 pub(crate) struct Throttle {
     bytes_per_second: Option<NonZeroU64>,
     /// When the bytes that were granted so far have passed.
@@ -21,7 +23,8 @@ impl Throttle {
     pub(crate) fn request_bytes(&self, max_bytes: u64) -> u64 {
         const MIN_REQUEST_BYTES: u64 = 64 << 10;
         self.bytes_per_second.map_or(max_bytes, |rate| {
-            (rate.get() / 4 / MIN_REQUEST_BYTES * MIN_REQUEST_BYTES).clamp(MIN_REQUEST_BYTES, max_bytes)
+            (rate.get() / TARGET_REQUESTS_PER_SECOND / MIN_REQUEST_BYTES * MIN_REQUEST_BYTES)
+                .clamp(MIN_REQUEST_BYTES, max_bytes)
         })
     }
 

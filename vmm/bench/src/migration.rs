@@ -23,6 +23,8 @@ use vmm_control::channel::Compression;
 use crate::case::{Case, Side};
 use crate::sample::{DeviceThreads, Recorder, Sample};
 
+const HUGE_PAGE_BYTES: usize = 2 << 20;
+
 /// A saved guest, for its header.
 const SAVED_STATE_FIXTURE: &[u8] = include_bytes!("../../tests/fixtures/saved/format-2.saved");
 /// The size of hostd's relay records.
@@ -94,7 +96,8 @@ fn fill(content: Content, bytes: u64) -> Result<GuestMemory> {
             region_bytes.chunks_mut(binary.len()).for_each(|copy| copy.copy_from_slice(&binary[..copy.len()]));
             continue;
         }
-        let huge_pages = region_bytes.chunks_mut(2 << 20).step_by(if content == Content::Sparse { 16 } else { 1 });
+        let huge_pages =
+            region_bytes.chunks_mut(HUGE_PAGE_BYTES).step_by(if content == Content::Sparse { 16 } else { 1 });
         for word in huge_pages.flat_map(|huge_page| huge_page.as_chunks_mut::<8>().0) {
             // Marsaglia's xorshift64.
             state ^= state << 13;
@@ -113,7 +116,7 @@ fn contents(region: &GuestRegion) -> &[u8] {
 
 /// Returns a sparse source to its untouched state, because a run and its verification map the zero page.
 fn unmap_zero_pages(memory: &GuestMemory) -> Result<()> {
-    for huge_page in memory.iter().flat_map(|region| contents(region).chunks(2 << 20)) {
+    for huge_page in memory.iter().flat_map(|region| contents(region).chunks(HUGE_PAGE_BYTES)) {
         if huge_page[..8] == [0; 8] {
             let (start, advice) = (huge_page.as_ptr().cast_mut().cast(), rustix::mm::Advice::LinuxDontNeed);
             // SAFETY: xorshift never returns 0, so the huge page is all zero, and reads as zero afterwards.

@@ -29,6 +29,9 @@ use xxhash_rust::xxh64::Xxh64;
 pub use secure_boot::enables_secure_boot;
 pub use tpm::MAX_TPM_BYTES;
 
+const TRAILER_GENERATION_OFFSET: usize = 8;
+const TRAILER_CHECKSUM_OFFSET: usize = 16;
+
 /// Size of the variable store in 4 MiB builds of OVMF.
 pub const IMAGE_BYTES: usize = 0x8_4000;
 pub const BLOCK_BYTES: usize = 4096;
@@ -107,9 +110,11 @@ impl Copy {
             return Ok(Copy::Other(image));
         }
         let field_at = |offset: usize| u64::from_le_bytes(std::array::from_fn(|byte| trailer[offset + byte]));
-        let generation = field_at(8);
+        let generation = field_at(TRAILER_GENERATION_OFFSET);
         // The next generation must not overflow.
-        let is_valid = field_at(16) == sum(&image, generation) && generation % 2 == slot_index && generation < u64::MAX;
+        let is_valid = field_at(TRAILER_CHECKSUM_OFFSET) == sum(&image, generation)
+            && generation % 2 == slot_index
+            && generation < u64::MAX;
         Ok(if is_valid { Copy::Valid((generation, image)) } else { Copy::Damaged })
     }
 }
@@ -215,8 +220,8 @@ impl VariableFile {
         }
         let mut trailer = vec![0; BLOCK_BYTES];
         trailer[..8].copy_from_slice(TRAILER_MAGIC);
-        trailer[8..16].copy_from_slice(&generation.to_le_bytes());
-        trailer[16..24].copy_from_slice(&checksum.to_le_bytes());
+        trailer[TRAILER_GENERATION_OFFSET..TRAILER_CHECKSUM_OFFSET].copy_from_slice(&generation.to_le_bytes());
+        trailer[TRAILER_CHECKSUM_OFFSET..TRAILER_BYTES].copy_from_slice(&checksum.to_le_bytes());
         self.file.write_all_at(&trailer, slot + IMAGE_BYTES as u64)?;
         self.file.sync_data()?;
         self.generation = generation;

@@ -17,13 +17,21 @@ use crate::machine::layout::{
 };
 use crate::pci::intx;
 
+const ISA_BRIDGE_ADDRESS: u32 = 0x001f_0000;
+const STATUS_PRESENT: u8 = 0x0f;
+const NOTIFY_STATUS_CHANGE: u8 = 0x80;
+const PCI_CONFIG_PORT: u16 = 0xcf8;
+const RTC_PORT: u16 = 0x70;
+
+const SDT_HEADER_BYTES: u32 = 36;
+
 /// The interface of _OSC for PCI host bridges (PCI Firmware Specification 4.5.1).
 const OSC_PCI_UUID: &str = "33db4d5b-1ff7-401c-9657-7441c03dd766";
 /// The "Unrecognized UUID" bit in the first DWORD of the result.
 const OSC_UNRECOGNIZED: u8 = 4;
 
 pub(super) fn build(machine: &Machine, version: Version, slots: Option<HotplugSlots>) -> Vec<u8> {
-    let mut table = Sdt::new(*b"DSDT", 36, 6, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
+    let mut table = Sdt::new(*b"DSDT", SDT_HEADER_BYTES, 6, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     let has_fixed_processors = version == Version::Two && slots.is_none();
     let processors = if has_fixed_processors { version_2::processors(machine.vcpus) } else { Vec::new() };
     table.append_slice(&system_bus(machine, version, processors));
@@ -40,7 +48,8 @@ fn system_bus(machine: &Machine, version: Version, processors: Vec<u8>) -> Vec<u
     let cacheability = AddressSpaceCacheable::NotCacheable;
 
     let buses = AddressSpace::<u16>::new_bus_number(0, u16::from(machine.last_bus));
-    let (config_ports, low_ports) = (IO::new(0xcf8, 0xcf8, 1, 8), AddressSpace::<u16>::new_io(0, 0xcf7, None));
+    let (config_ports, low_ports) =
+        (IO::new(PCI_CONFIG_PORT, PCI_CONFIG_PORT, 1, 8), AddressSpace::<u16>::new_io(0, 0xcf7, None));
     let high_ports = AddressSpace::<u16>::new_io(0xd00, 0xffff, None);
     let memory = machine.windows.iter().map(|window| -> Box<dyn Aml> {
         let (first, last) = (window.base, window.end() - 1);
@@ -88,7 +97,7 @@ fn system_bus(machine: &Machine, version: Version, processors: Vec<u8>) -> Vec<u
             ),
         ],
     ));
-    let (ports, interrupt) = (IO::new(0x70, 0x70, 0, 2), Interrupt::new(true, true, false, false, GSI_CLOCK));
+    let (ports, interrupt) = (IO::new(RTC_PORT, RTC_PORT, 0, 2), Interrupt::new(true, true, false, false, GSI_CLOCK));
     let mut resources: Vec<&dyn Aml> = vec![&ports];
     if machine.has_screen {
         resources.push(&interrupt);
@@ -105,7 +114,7 @@ fn system_bus(machine: &Machine, version: Version, processors: Vec<u8>) -> Vec<u
             &Name::new("_CRS".into(), &ResourceTemplate::new(vec![&IO::new(PORT_PVPANIC, PORT_PVPANIC, 1, 1)])),
         ],
     ));
-    let (address, keyboard) = (Name::new("_ADR".into(), &0x001f_0000u32), Raw(keyboard_and_mouse()));
+    let (address, keyboard) = (Name::new("_ADR".into(), &ISA_BRIDGE_ADDRESS), Raw(keyboard_and_mouse()));
     let (serial, rtc, pvpanic) = (Raw(serial), Raw(rtc), Raw(pvpanic));
     let mut devices: Vec<&dyn Aml> = vec![&address, &serial, &rtc, &pvpanic];
     if machine.has_screen {
@@ -175,7 +184,7 @@ fn tpm(version: Version) -> Vec<u8> {
         vec![
             &Name::new("_HID".into(), &"MSFT0101"),
             &description,
-            &Name::new("_STA".into(), &0x0fu8),
+            &Name::new("_STA".into(), &STATUS_PRESENT),
             &Name::new("_CRS".into(), &ResourceTemplate::new(vec![&memory])),
         ],
     ))
@@ -215,7 +224,7 @@ fn generation(page: u64, version: Version) -> Vec<u8> {
         method.as_str().into(),
         0,
         false,
-        vec![&Notify::new(&Path::new("\\_SB_.VGEN"), &0x80u8)],
+        vec![&Notify::new(&Path::new("\\_SB_.VGEN"), &NOTIFY_STATUS_CHANGE)],
     ));
     let mut aml = bytes_of(&Scope::new("_SB_".into(), vec![&Raw(device)]));
     aml.extend(bytes_of(&Scope::new("_GPE".into(), vec![&Raw(event)])));

@@ -17,6 +17,10 @@ use super::{bytes_of, tables};
 use crate::devices::legacy::hotplug::{GPE_MEMORY, GPE_VCPUS, PORT, PORTS};
 use crate::machine::layout::{Layout, Window};
 
+const QWORD_MIN_OFFSET: u8 = 14;
+const QWORD_MAX_OFFSET: u8 = 22;
+const QWORD_LENGTH_OFFSET: u8 = 38;
+
 /// The fields with the numbers of added vCPUs and of DIMMs.
 const VCPU_COUNT_PATH: &str = "\\_SB_.NCPU";
 const DIMM_COUNT_PATH: &str = "\\_SB_.NDIM";
@@ -127,9 +131,9 @@ fn dimm_resources(area: Window) -> Vec<u8> {
         2,
         vec![
             &Name::new("MBUF".into(), &ResourceTemplate::new(vec![&area_range])),
-            &CreateQWordField::new(&first, &buffer, &14u8),
-            &CreateQWordField::new(&last, &buffer, &22u8),
-            &CreateQWordField::new(&length, &buffer, &38u8),
+            &CreateQWordField::new(&first, &buffer, &QWORD_MIN_OFFSET),
+            &CreateQWordField::new(&last, &buffer, &QWORD_MAX_OFFSET),
+            &CreateQWordField::new(&length, &buffer, &QWORD_LENGTH_OFFSET),
             &Multiply::new(&Local(0), &Arg(0), &DIMM_GRANULE_BYTES),
             &Multiply::new(&Local(1), &Arg(1), &DIMM_GRANULE_BYTES),
             &Add::new(&first, &Local(0), &area.base),

@@ -23,6 +23,8 @@ use self::hotplug::HotplugSlots;
 use crate::machine::layout::{ECAM_BASE, Layout, TABLES_START, VM_GENERATION_ID, Window};
 use crate::memory::GuestMemory;
 
+const SDT_HEADER_BYTES: u32 = 36;
+
 const OEM_ID: [u8; 6] = *b"QUORAT";
 const OEM_TABLE_ID: [u8; 8] = *b"QDIRECT1";
 const OEM_REVISION: u32 = 1;
@@ -158,7 +160,7 @@ impl Tables {
 
     /// Adds the RSDT, for older systems and boot loaders. Returns its offset.
     pub fn add_rsdt(&mut self) -> u64 {
-        let mut table = Sdt::new(*b"RSDT", 36, 1, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
+        let mut table = Sdt::new(*b"RSDT", SDT_HEADER_BYTES, 1, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
         self.xsdt_entries.iter().for_each(|offset| table.append_slice(&(*offset as u32).to_le_bytes()));
         let entries: Vec<Pointer> =
             (0..self.xsdt_entries.len()).map(|entry| Pointer { at: 36 + 4 * entry, bytes: 4 }).collect();

@@ -6,6 +6,11 @@ use acpi_tables::sdt::Sdt;
 use super::{Machine, OEM_ID, OEM_REVISION, OEM_TABLE_ID};
 use crate::machine::layout::Window;
 
+const APIC_AFFINITY_BYTES: u8 = 16;
+const MEMORY_AFFINITY_BYTES: u8 = 40;
+
+const SDT_HEADER_BYTES: u32 = 36;
+
 const TYPE_LOCAL_APIC: u8 = 0;
 const TYPE_MEMORY: u8 = 1;
 const ENABLED: u32 = 1;
@@ -27,7 +32,7 @@ fn srat(machine: &Machine, nodes: u16, max_vcpus: u16, hotplug_area: Option<Wind
     let mut body = [1u32, 0, 0].map(u32::to_le_bytes).concat();
     for vcpu in 0..max_vcpus {
         let node = vcpu / (max_vcpus / nodes);
-        body.extend([TYPE_LOCAL_APIC, 16, node as u8, machine.cpu.apic_id(vcpu) as u8]);
+        body.extend([TYPE_LOCAL_APIC, APIC_AFFINITY_BYTES, node as u8, machine.cpu.apic_id(vcpu) as u8]);
         body.extend(ENABLED.to_le_bytes());
         // The SAPIC EID, the upper bytes of the node, and the clock domain.
         body.extend([0; 8]);
@@ -36,7 +41,7 @@ fn srat(machine: &Machine, nodes: u16, max_vcpus: u16, hotplug_area: Option<Wind
     let hotplug_area = hotplug_area.map(|area| (nodes - 1, area, ENABLED | HOT_PLUGGABLE));
     let ram = machine.numa_ranges.iter().map(|(node, range)| (*node, *range, ENABLED));
     for (node, range, flags) in ram.chain(hotplug_area) {
-        body.extend([TYPE_MEMORY, 40]);
+        body.extend([TYPE_MEMORY, MEMORY_AFFINITY_BYTES]);
         body.extend(u32::from(node).to_le_bytes());
         body.extend([0; 2]);
         body.extend(range.base.to_le_bytes());
@@ -57,7 +62,7 @@ fn slit(nodes: u16) -> Vec<u8> {
 }
 
 fn table(signature: [u8; 4], revision: u8, body: &[u8]) -> Vec<u8> {
-    let mut table = Sdt::new(signature, 36, revision, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
+    let mut table = Sdt::new(signature, SDT_HEADER_BYTES, revision, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     table.append_slice(body);
     table.as_slice().to_vec()
 }

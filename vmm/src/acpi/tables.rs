@@ -13,6 +13,14 @@ use crate::devices::legacy::reset::RESET_VALUE;
 use crate::devices::tpm;
 use crate::machine::layout::{GSI_SCI, IOAPIC_BASE, LAPIC_BASE, PORT_PM_BASE, PORT_RESET};
 
+const IO_APIC_ENTRY_BYTES: u8 = 12;
+const OVERRIDE_ENTRY_BYTES: u8 = 10;
+const LOCAL_NMI_ENTRY_BYTES: u8 = 6;
+const LOCAL_APIC_ENTRY_BYTES: u8 = 8;
+const C_STATE_UNSUPPORTED: u16 = 0xfff;
+
+const SDT_HEADER_BYTES: u32 = 36;
+
 /// IA-PC boot flags: legacy devices exist (COM1), and ASPM is unsupported. Without a graphical console, the keyboard
 /// controller only implements reset and must not be probed.
 const BOOT_ARCH_LEGACY_DEVICES: u16 = 1 << 0;
@@ -65,8 +73,8 @@ pub(super) fn fadt(facs: u64, dsdt: u64, has_screen: bool) -> Vec<u8> {
     table.gpe0_blk_len = pm::GPE0_LEN;
     table.x_gpe0_blk = io_block(gpe, pm::GPE0_LEN, AccessSize::ByteAccess);
     // These latencies mark C2 and C3 as unsupported.
-    table.p_lvl2_lat = 0xfff.into();
-    table.p_lvl3_lat = 0xfff.into();
+    table.p_lvl2_lat = C_STATE_UNSUPPORTED.into();
+    table.p_lvl3_lat = C_STATE_UNSUPPORTED.into();
     table.century = crate::devices::legacy::rtc::CENTURY;
     let console_flags = if has_screen { BOOT_ARCH_8042 } else { BOOT_ARCH_NO_VGA };
     table.iapc_boot_arch = (BOOT_ARCH_LEGACY_DEVICES | console_flags | BOOT_ARCH_NO_ASPM).into();
@@ -90,20 +98,20 @@ const ALL_CPUS: u8 = 0xff;
 
 /// CPUs, the I/O APIC, and two ISA overrides: the timer is on pin 2, and the SCI is level-triggered.
 pub(super) fn madt(vcpus: u16, max_vcpus: u16, cpu: CpuConfig) -> Vec<u8> {
-    let mut table = Sdt::new(*b"APIC", 36, 5, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
+    let mut table = Sdt::new(*b"APIC", SDT_HEADER_BYTES, 5, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     let mut body = Vec::new();
     body.extend((LAPIC_BASE as u32).to_le_bytes());
     body.extend(MADT_PCAT_COMPAT.to_le_bytes());
     body.extend((0..max_vcpus).flat_map(|vcpu| local_apic(vcpu, cpu, vcpu < vcpus)));
-    body.extend([TYPE_IO_APIC, 12, 0, 0]);
+    body.extend([TYPE_IO_APIC, IO_APIC_ENTRY_BYTES, 0, 0]);
     body.extend((IOAPIC_BASE as u32).to_le_bytes());
     body.extend(0u32.to_le_bytes());
     for (source, gsi, flags) in [(0u8, 2u32, CONFORMS_TO_BUS), (GSI_SCI as u8, GSI_SCI, LEVEL_HIGH)] {
-        body.extend([TYPE_OVERRIDE, 10, 0, source]);
+        body.extend([TYPE_OVERRIDE, OVERRIDE_ENTRY_BYTES, 0, source]);
         body.extend(gsi.to_le_bytes());
         body.extend(flags.to_le_bytes());
     }
-    body.extend([TYPE_LOCAL_NMI, 6, ALL_CPUS, 0, 0, 1]);
+    body.extend([TYPE_LOCAL_NMI, LOCAL_NMI_ENTRY_BYTES, ALL_CPUS, 0, 0, 1]);
     table.append_slice(&body);
     table.as_slice().to_vec()
 }
@@ -112,7 +120,7 @@ pub(super) fn madt(vcpus: u16, max_vcpus: u16, cpu: CpuConfig) -> Vec<u8> {
 pub(super) fn local_apic(vcpu: u16, cpu: CpuConfig, is_present: bool) -> Vec<u8> {
     let flags = if is_present { ENABLED } else { ONLINE_CAPABLE };
     // MAX_VCPUS and MAX_APIC_ID are 254, so every vCPU has an 8-bit APIC ID and 255 remains the broadcast ID.
-    [[TYPE_LOCAL_APIC, 8, vcpu as u8, cpu.apic_id(vcpu) as u8], flags.to_le_bytes()].concat()
+    [[TYPE_LOCAL_APIC, LOCAL_APIC_ENTRY_BYTES, vcpu as u8, cpu.apic_id(vcpu) as u8], flags.to_le_bytes()].concat()
 }
 
 pub(super) fn mcfg(ecam: u64, last_bus: u8) -> Vec<u8> {
@@ -126,7 +134,7 @@ const TPM_START_BY_CRB: u32 = 7;
 
 /// The TPM2 table (TCG ACPI Specification, 8.3).
 pub(super) fn tpm2(version: Version) -> Vec<u8> {
-    let mut table = Sdt::new(*b"TPM2", 36, 4, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
+    let mut table = Sdt::new(*b"TPM2", SDT_HEADER_BYTES, 4, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     // Platform class (client) and a reserved field.
     table.append_slice(&[0; 4]);
     table.append_slice(&tpm::CONTROL_AREA.to_le_bytes());

@@ -7,6 +7,8 @@ use super::{OEM_ID, OEM_REVISION, OEM_TABLE_ID, bytes_of};
 use crate::firmware::fw_cfg;
 use crate::machine::layout::{PORT_FW_CFG, VGA_HOLE};
 
+const SDT_HEADER_BYTES: u32 = 36;
+
 /// Present, enabled and functioning, but not shown in the user interface.
 const STATUS_HIDDEN: u8 = 0x0b;
 /// One read of the PM timer is reliable.
@@ -14,7 +16,7 @@ const WAET_PM_TIMER_GOOD: u32 = 1 << 1;
 
 /// The Windows ACPI Emulated Devices Table. Without it, Windows reads the PM timer several times in a row.
 pub(super) fn waet() -> Vec<u8> {
-    let mut table = Sdt::new(*b"WAET", 36, 1, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
+    let mut table = Sdt::new(*b"WAET", SDT_HEADER_BYTES, 1, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     table.append_slice(&WAET_PM_TIMER_GOOD.to_le_bytes());
     table.as_slice().to_vec()
 }

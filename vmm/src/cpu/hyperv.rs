@@ -26,6 +26,8 @@ use crate::machine::layout::Window;
 
 use Register::{Eax, Edx};
 
+const HYPERV_BUILD_NUMBER: u32 = 14393;
+
 ioctl_iowr_nr!(KVM_GET_SUPPORTED_HV_CPUID, KVMIO, 0xc1, kvm_cpuid2);
 
 /// The highest leaf of the "Hv#1" interface. Absent leaves up to this one read as zero.
@@ -130,7 +132,7 @@ pub fn expose(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
     };
     leaves.entry(INTERFACE_LEAF, 0).eax = HV1_SIGNATURE;
     // 10.0.14393: Windows Server 2016, whose interface KVM implements.
-    *leaves.entry(VERSION_LEAF, 0) = Leaf { eax: 14393, ebx: 10 << 16, ..Leaf::zero(VERSION_LEAF, 0) };
+    *leaves.entry(VERSION_LEAF, 0) = Leaf { eax: HYPERV_BUILD_NUMBER, ebx: 10 << 16, ..Leaf::zero(VERSION_LEAF, 0) };
     for (_, function, register, bit) in features {
         *register.of_mut(leaves.entry(*function, 0)) |= 1 << bit;
     }

@@ -17,6 +17,23 @@ use super::leaves::Register::{self, Eax, Ecx, Edx};
 use super::leaves::{ARCH_CAPABILITIES, EMULATED_FEATURES, Leaf, Leaves};
 use crate::saved::cpu_model::Model;
 
+const SIGNATURE_MILAN: u32 = 0x00a0_0f11;
+const SIGNATURE_NAPLES: u32 = 0x0080_0f12;
+const SIGNATURE_SKYLAKE: u32 = 0x0005_0654;
+const SIGNATURE_HASWELL: u32 = 0x0003_06c3;
+const SIGNATURE_NEHALEM: u32 = 0x0001_06a5;
+const LEAF_FEATURES: u32 = 0x1;
+const LEAF_CACHE_DESCRIPTORS: u32 = 0x2;
+const LEAF_EXTENDED_FEATURES: u32 = 0x7;
+const LEAF_MAX_EXTENDED: u32 = 0x8000_0000;
+const LEAF_AMD_FEATURES: u32 = 0x8000_0001;
+const LEAF_AMD_L1_CACHE: u32 = 0x8000_0005;
+const LEAF_AMD_L2_L3_CACHE: u32 = 0x8000_0006;
+const LEAF_AMD_TOPOLOGY: u32 = 0x8000_001e;
+const LEAF_BRAND_STRING: u32 = 0x8000_0002;
+const LEAF_CACHES: u32 = 0x4;
+const LEAF_AMD_CACHES: u32 = 0x8000_001d;
+
 /// Minimum physical address width exposed to a guest. Every 64-bit server and desktop CPU of these levels supports it.
 pub const MIN_ADDRESS_BITS: u32 = 39;
 const LINEAR_ADDRESS_BITS: u32 = 48;
@@ -91,7 +108,7 @@ fn passthrough(supported: &Leaves) -> Leaves {
     // KVM emulates IA32_ARCH_CAPABILITIES on every CPU, but some builds of Windows crash if an AMD CPU advertises it.
     // QEMU hides it too (commit d3a24134e3).
     if supported.value(EMULATED_FEATURES, 0, Edx) & EDX_ARCH_CAPABILITIES != 0 {
-        guest_cpuid.entry(0x7, 0).edx &= !EDX_ARCH_CAPABILITIES;
+        guest_cpuid.entry(LEAF_EXTENDED_FEATURES, 0).edx &= !EDX_ARCH_CAPABILITIES;
         guest_cpuid.0.retain(|leaf| leaf.function != ARCH_CAPABILITIES);
     }
     guest_cpuid
@@ -177,11 +194,11 @@ impl CpuVendor {
     /// need Zen 3 report its family, by which Linux selects the return thunk against SRSO.
     fn signature(self, model: CpuModel) -> u32 {
         match self {
-            Self::Amd if model >= CpuModel::X86_64V3R6 => 0x00a0_0f11,
-            Self::Amd => 0x0080_0f12,
-            Self::Intel if model >= CpuModel::X86_64V4 => 0x0005_0654,
-            Self::Intel if model >= CpuModel::X86_64V3 => 0x0003_06c3,
-            Self::Intel => 0x0001_06a5,
+            Self::Amd if model >= CpuModel::X86_64V3R6 => SIGNATURE_MILAN,
+            Self::Amd => SIGNATURE_NAPLES,
+            Self::Intel if model >= CpuModel::X86_64V4 => SIGNATURE_SKYLAKE,
+            Self::Intel if model >= CpuModel::X86_64V3 => SIGNATURE_HASWELL,
+            Self::Intel => SIGNATURE_NEHALEM,
         }
     }
 }
@@ -194,7 +211,7 @@ fn build(model: CpuModel, supported: &Leaves, address_bits: u32) -> Leaves {
     let Leaf { ebx, ecx, edx, .. } = supported.get(0, 0).copied().unwrap_or(Leaf::zero(0, 0));
     *leaves.entry(0, 0) = Leaf { eax: EXTENDED_STATE, ebx, ecx, edx, ..Leaf::zero(0, 0) };
     // CLFLUSH line size: 64 bytes, in units of 8.
-    *leaves.entry(0x1, 0) = Leaf { eax: signature, ebx: 8 << 8, ..Leaf::zero(0x1, 0) };
+    *leaves.entry(LEAF_FEATURES, 0) = Leaf { eax: signature, ebx: 8 << 8, ..Leaf::zero(LEAF_FEATURES, 0) };
     // KVM's signature and its highest leaf.
     let dword = |text: &[u8; 4]| u32::from_le_bytes(*text);
     *leaves.entry(KVM_SIGNATURE, 0) = Leaf {
@@ -232,7 +249,7 @@ fn add_brand_string(leaves: &mut Leaves, model: CpuModel) {
     for (to, from) in text.iter_mut().zip(name.bytes()) {
         *to = from;
     }
-    for (function, part) in (0x8000_0002..).zip(text.as_chunks::<16>().0) {
+    for (function, part) in (LEAF_BRAND_STRING..).zip(text.as_chunks::<16>().0) {
         let dword =
             |offset: usize| u32::from_le_bytes([part[offset], part[offset + 1], part[offset + 2], part[offset + 3]]);
         *leaves.entry(function, 0) =
@@ -273,26 +290,28 @@ fn add_caches(leaves: &mut Leaves, function: u32) {
 }
 
 fn add_intel(leaves: &mut Leaves) {
-    leaves.entry(0x8000_0000, 0).eax = SIZES;
+    leaves.entry(LEAF_MAX_EXTENDED, 0).eax = SIZES;
     // One iteration and one descriptor, which refers to leaf 4 for the caches.
-    leaves.entry(0x2, 0).eax = 0xff01;
-    add_caches(leaves, 0x4);
+    leaves.entry(LEAF_CACHE_DESCRIPTORS, 0).eax = 0xff01;
+    add_caches(leaves, LEAF_CACHES);
 }
 
 fn add_amd(leaves: &mut Leaves, signature: u32) {
     let Leaf { ebx, ecx, edx, .. } = *leaves.entry(0, 0);
-    *leaves.entry(0x8000_0000, 0) = Leaf { eax: 0x8000_001e, ebx, ecx, edx, ..Leaf::zero(0x8000_0000, 0) };
-    leaves.entry(0x8000_0001, 0).eax = signature;
-    leaves.entry(0x8000_0001, 0).edx |= leaves.value(0x1, 0, Edx) & AMD_ALIASES;
+    *leaves.entry(LEAF_MAX_EXTENDED, 0) =
+        Leaf { eax: LEAF_AMD_TOPOLOGY, ebx, ecx, edx, ..Leaf::zero(LEAF_MAX_EXTENDED, 0) };
+    leaves.entry(LEAF_AMD_FEATURES, 0).eax = signature;
+    leaves.entry(LEAF_AMD_FEATURES, 0).edx |= leaves.value(LEAF_FEATURES, 0, Edx) & AMD_ALIASES;
     let (function, register, bit) = AMD_TOPOLOGY_LEAVES;
     *register.of_mut(leaves.entry(function, 0)) |= 1 << bit;
     // The same caches in the legacy format: KiB, ways, lines per tag, bytes per line.
     let l1_cache = 32 << 24 | 8 << 16 | 1 << 8 | 64;
-    *leaves.entry(0x8000_0005, 0) = Leaf { ecx: l1_cache, edx: l1_cache, ..Leaf::zero(0x8000_0005, 0) };
+    *leaves.entry(LEAF_AMD_L1_CACHE, 0) = Leaf { ecx: l1_cache, edx: l1_cache, ..Leaf::zero(LEAF_AMD_L1_CACHE, 0) };
     // Associativity is encoded here (6 for 8 ways, 8 for 16), and the L3 size is in units of 512 KiB.
     let (l2_cache, l3_cache) = (512 << 16 | 6 << 12 | 1 << 8 | 64, 32 << 18 | 8 << 12 | 1 << 8 | 64);
-    *leaves.entry(0x8000_0006, 0) = Leaf { ecx: l2_cache, edx: l3_cache, ..Leaf::zero(0x8000_0006, 0) };
-    add_caches(leaves, 0x8000_001d);
+    *leaves.entry(LEAF_AMD_L2_L3_CACHE, 0) =
+        Leaf { ecx: l2_cache, edx: l3_cache, ..Leaf::zero(LEAF_AMD_L2_L3_CACHE, 0) };
+    add_caches(leaves, LEAF_AMD_CACHES);
     // Filled in per vCPU.
-    leaves.entry(0x8000_001e, 0);
+    leaves.entry(LEAF_AMD_TOPOLOGY, 0);
 }

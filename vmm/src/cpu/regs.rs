@@ -9,6 +9,8 @@ use crate::boot::Entry;
 use crate::machine::kvm::{KvmError, ioctl_failed};
 use crate::memory::GuestMemory;
 
+const TSS_LIMIT: u32 = 0x67;
+
 /// Addresses of the initial descriptor tables, stack and page tables, below the memory that `boot` uses.
 const GDT: u64 = 0x500;
 const IDT: u64 = 0x540;
@@ -59,7 +61,7 @@ impl Segment {
     fn kvm(self) -> kvm_segment {
         kvm_segment {
             base: 0,
-            limit: if self.system { 0x67 } else { 0xffff_ffff },
+            limit: if self.system { TSS_LIMIT } else { 0xffff_ffff },
             selector: self.selector,
             type_: self.kind,
             present: 1,
@@ -74,7 +76,7 @@ impl Segment {
 
     /// Encodes the segment as a GDT entry.
     fn descriptor(self) -> u64 {
-        let limit: u64 = if self.system { 0x67 } else { 0xf_ffff };
+        let limit: u64 = if self.system { u64::from(TSS_LIMIT) } else { 0xf_ffff };
         let flags = u64::from(!self.system) << 3 | u64::from(self.default_32) << 2 | u64::from(self.code_64) << 1;
         let access = 1 << 7 | u64::from(!self.system) << 4 | u64::from(self.kind);
         (limit & 0xffff) | (access << 40) | ((limit >> 16) << 48) | (flags << 52)

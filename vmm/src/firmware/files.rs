@@ -22,6 +22,10 @@ use crate::pci::profile::Profile;
 use crate::saved::frame::PAGE_BYTES;
 use crate::smbios::{self, Board};
 
+const LOADER_ALLOCATE: u32 = 1;
+const LOADER_ADD_POINTER: u32 = 2;
+const LOADER_ADD_CHECKSUM: u32 = 3;
+
 mod key {
     //! Numbered fw_cfg items (QEMU's `include/standard-headers/linux/qemu_fw_cfg.h`). Other keys read as zeros.
     pub(crate) const SIGNATURE: u16 = 0x00;
@@ -199,17 +203,21 @@ impl Loader {
     }
 
     fn allocate(&mut self, file: &str, align: u32, zone: u8) {
-        self.command(1, &[file], &[&align.to_le_bytes()[..], &[zone]].concat());
+        self.command(LOADER_ALLOCATE, &[file], &[&align.to_le_bytes()[..], &[zone]].concat());
     }
 
     /// Adds the address of `to` to a field of `file`.
     fn add_pointer(&mut self, file: &str, target_file: &str, offset: usize, bytes: u8) {
-        self.command(2, &[file, target_file], &[&(offset as u32).to_le_bytes()[..], &[bytes]].concat());
+        self.command(
+            LOADER_ADD_POINTER,
+            &[file, target_file],
+            &[&(offset as u32).to_le_bytes()[..], &[bytes]].concat(),
+        );
     }
 
     fn add_checksum(&mut self, file: &str, offset: usize, start: usize, len: usize) {
         let numbers = [offset, start, len].map(|number| (number as u32).to_le_bytes());
-        self.command(3, &[file], &numbers.concat());
+        self.command(LOADER_ADD_CHECKSUM, &[file], &numbers.concat());
     }
 }
 

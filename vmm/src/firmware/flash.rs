@@ -6,6 +6,13 @@ use serde::{Deserialize, Serialize};
 /// The "ready" bit, the only status bit that is ever set.
 const READY: u8 = 0x80;
 
+const PROGRAM_ALTERNATE: u8 = 0x10;
+const BLOCK_ERASE: u8 = 0x20;
+const PROGRAM: u8 = 0x40;
+const CLEAR_STATUS: u8 = 0x50;
+const READ_STATUS: u8 = 0x70;
+const CONFIRM_ERASE: u8 = 0xd0;
+
 /// Determines the meaning of the next write and the result of reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -47,15 +54,15 @@ impl Commands {
                 *self = Self { mode: Mode::Status, status: READY };
                 return Effect::Program;
             }
-            (Mode::Erase, 0xd0) => {
+            (Mode::Erase, CONFIRM_ERASE) => {
                 *self = Self { mode: Mode::Status, status: READY };
                 return Effect::Erase;
             }
-            (_, 0x10 | 0x40) => self.mode = Mode::Program,
-            (_, 0x20) => self.mode = Mode::Erase,
-            (_, 0x70) => self.mode = Mode::Status,
+            (_, PROGRAM_ALTERNATE | PROGRAM) => self.mode = Mode::Program,
+            (_, BLOCK_ERASE) => self.mode = Mode::Erase,
+            (_, READ_STATUS) => self.mode = Mode::Status,
             // Clears the status.
-            (_, 0x50) => *self = Self::default(),
+            (_, CLEAR_STATUS) => *self = Self::default(),
             // 0xff (read array), and any unsupported command.
             _ => {
                 self.mode = Mode::Content;

@@ -18,6 +18,9 @@ use super::layout::IOAPIC_PINS;
 use crate::interrupt::{InterruptError, MsiSink, MsiVectors};
 use crate::sync::locked;
 
+const PIC_CASCADE_IRQ: u32 = 2;
+const TIMER_IOAPIC_PIN: u32 = 2;
+
 /// More than the devices of one guest need, and below KVM's limit of 4096 routes.
 const MAX_VECTORS: u32 = 2048;
 
@@ -86,12 +89,12 @@ fn msi_route(gsi: u32, message: Message) -> kvm_irq_routing_entry {
 /// Standard PC routing: two cascaded PICs, and an I/O APIC with the timer on pin 2, as declared in the MADT.
 fn legacy_routes() -> Vec<kvm_irq_routing_entry> {
     let mut routes = Vec::new();
-    for gsi in (0..16).filter(|gsi| *gsi != 2) {
+    for gsi in (0..16).filter(|gsi| *gsi != PIC_CASCADE_IRQ) {
         let chip = if gsi < 8 { KVM_IRQCHIP_PIC_MASTER } else { KVM_IRQCHIP_PIC_SLAVE };
         routes.push(irqchip_route(gsi, chip, gsi % 8));
     }
-    for gsi in (0..IOAPIC_PINS).filter(|gsi| *gsi != 2) {
-        let pin = if gsi == 0 { 2 } else { gsi };
+    for gsi in (0..IOAPIC_PINS).filter(|gsi| *gsi != PIC_CASCADE_IRQ) {
+        let pin = if gsi == 0 { TIMER_IOAPIC_PIN } else { gsi };
         routes.push(irqchip_route(gsi, KVM_IRQCHIP_IOAPIC, pin));
     }
     routes

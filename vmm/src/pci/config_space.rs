@@ -11,6 +11,8 @@ use super::bar::{Bar, BarKind, BarRange};
 use crate::bus::read_registers;
 use crate::state::Version;
 
+const BAR_ADDRESS_MASK: u32 = !0xf;
+
 /// Conventional configuration space. Extended space (to 4 KiB) reads as zero.
 pub const CONFIG_BYTES: usize = 256;
 
@@ -246,7 +248,7 @@ impl ConfigSpace {
         let offset = bar.register();
         let mask = !(bar.size - 1);
         self.init_u32(offset, bar.kind.flag_bits());
-        self.allow_u32(offset, mask as u32 & !0xf);
+        self.allow_u32(offset, mask as u32 & BAR_ADDRESS_MASK);
         if bar.kind == BarKind::Prefetchable64 {
             self.allow_u32(offset + 4, (mask >> 32) as u32);
         }
@@ -281,7 +283,7 @@ impl ConfigSpace {
     fn assigned_ranges(&self, matches_kind: fn(BarKind) -> bool) -> Vec<BarRange> {
         let bars = self.bars.iter().filter(|bar| matches_kind(bar.kind));
         bars.filter_map(|bar| {
-            let mut base = u64::from(self.u32(bar.register()) & !0xf);
+            let mut base = u64::from(self.u32(bar.register()) & BAR_ADDRESS_MASK);
             if bar.kind == BarKind::Prefetchable64 {
                 base |= u64::from(self.u32(bar.register() + 4)) << 32;
             }

@@ -14,6 +14,11 @@ use super::topology::{
 };
 use super::{PciAddress, PciBus, PciError};
 
+const BAR_TYPE_MASK: u32 = 0b110;
+const BAR_TYPE_64_BIT: u32 = 0b100;
+const BAR_PREFETCHABLE: u32 = 0b1000;
+const BAR_ADDRESS_MASK: u32 = !0xf;
+
 const MIB: u64 = 1 << 20;
 const BAR_COUNT: u8 = 6;
 
@@ -132,17 +137,17 @@ impl PciBus {
             let bar_register = register::BAR0 + 4 * u16::from(index);
             self.write_u32(address, bar_register, u32::MAX);
             let low = self.read_u32(address, bar_register);
-            let is_64_bit = low & 0b110 == 0b100;
-            let mut mask = u64::from(low & !0xf) | u64::from(u32::MAX) << 32;
+            let is_64_bit = low & BAR_TYPE_MASK == BAR_TYPE_64_BIT;
+            let mut mask = u64::from(low & BAR_ADDRESS_MASK) | u64::from(u32::MAX) << 32;
             if is_64_bit {
                 self.write_u32(address, bar_register + 4, u32::MAX);
-                mask = u64::from(low & !0xf) | u64::from(self.read_u32(address, bar_register + 4)) << 32;
+                mask = u64::from(low & BAR_ADDRESS_MASK) | u64::from(self.read_u32(address, bar_register + 4)) << 32;
             }
-            if low & !0xf != 0 || (is_64_bit && mask >> 32 != 0) {
+            if low & BAR_ADDRESS_MASK != 0 || (is_64_bit && mask >> 32 != 0) {
                 bars.push(ProbedBar {
                     index,
                     is_64_bit,
-                    prefetchable: low & 0b1000 != 0,
+                    prefetchable: low & BAR_PREFETCHABLE != 0,
                     size: (!mask).wrapping_add(1),
                 });
             }

@@ -8,6 +8,8 @@ use super::config_space::{ConfigSpace, Identity, command, register};
 use super::{PciFunction, smram};
 use crate::sync::locked;
 
+const PIRQ_ROUTES_DISABLED: u32 = 0x8080_8080;
+
 /// ACPI I/O block of the LPC bridge. The PM timer is at +8.
 pub const PMBASE: u16 = 0x600;
 /// The same subsystem ID as in QEMU's machines, because guests match on it.
@@ -90,7 +92,7 @@ impl FixedFunction {
         space.init_u32(LPC_PMBASE, u32::from(PMBASE) | 1);
         space.init_u8(LPC_ACPI_CONTROL, ACPI_ENABLED_SCI_9);
         for routes in PIRQ_ROUTES {
-            space.init_u32(routes, 0x8080_8080);
+            space.init_u32(routes, PIRQ_ROUTES_DISABLED);
         }
         Self { space: Mutex::new(space), on_change: None }
     }

@@ -41,6 +41,8 @@ pub mod bridge_register {
 }
 use bridge_register::*;
 
+const MEMORY_WINDOW_MASK: u16 = 0xfff0;
+
 const PREFETCH_64_BIT: u16 = 0x1;
 /// Parity, SERR, secondary bus reset.
 const BRIDGE_CONTROL_WRITABLE: u16 = 0x0043;
@@ -128,15 +130,15 @@ impl RootPort {
         let mut space = ConfigSpace::bridge(IDENTITY);
         space.allow_u16(PRIMARY_BUS, 0xffff);
         space.allow_u16(SUBORDINATE_BUS, 0x00ff);
-        space.allow_u16(MEMORY_BASE, 0xfff0);
-        space.allow_u16(MEMORY_LIMIT, 0xfff0);
+        space.allow_u16(MEMORY_BASE, MEMORY_WINDOW_MASK);
+        space.allow_u16(MEMORY_LIMIT, MEMORY_WINDOW_MASK);
         if has_ports {
             space.allow_u16(register::COMMAND, command::WRITABLE | command::IO);
             space.allow_u16(PORTS_BASE, 0xf0f0);
         }
         for window in [PREFETCH_BASE, PREFETCH_LIMIT] {
             space.init_u16(window, PREFETCH_64_BIT);
-            space.allow_u16(window, 0xfff0);
+            space.allow_u16(window, MEMORY_WINDOW_MASK);
         }
         space.allow_u32(PREFETCH_BASE_HIGH, u32::MAX);
         space.allow_u32(PREFETCH_LIMIT_HIGH, u32::MAX);
@@ -270,7 +272,7 @@ impl RootPort {
         if space.u16(register::COMMAND) & command::MEMORY == 0 {
             return Vec::new();
         }
-        let low = |offset: u16| u64::from(space.u16(offset) & 0xfff0) << 16;
+        let low = |offset: u16| u64::from(space.u16(offset) & MEMORY_WINDOW_MASK) << 16;
         let high = |offset: u16| u64::from(space.u32(offset)) << 32;
         let memory = Window { base: low(MEMORY_BASE), last: low(MEMORY_LIMIT) | 0xf_ffff };
         let prefetch = Window {

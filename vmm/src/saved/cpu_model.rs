@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::cpu::hyperv;
 pub use crate::cpu::leaves::{Leaf, Leaves, Register};
 
+const DEFAULT_ADDRESS_BITS: u32 = 36;
+
 /// A CPU's vendor and model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -197,7 +199,7 @@ pub fn check(saved: &Leaves, local: &Leaves) -> Result<(), ProcessorError> {
 }
 
 fn address_bits(leaves: &Leaves) -> u32 {
-    leaves.get(ADDRESS_SIZES_LEAF, 0).map_or(36, |leaf| leaf.eax & 0xff)
+    leaves.get(ADDRESS_SIZES_LEAF, 0).map_or(DEFAULT_ADDRESS_BITS, |leaf| leaf.eax & 0xff)
 }
 
 /// Offset and size of an XSAVE component.

@@ -18,6 +18,8 @@ use std::io::{self, Read, Write};
 
 use xxhash_rust::xxh64::xxh64;
 
+const CHECKSUM_OFFSET: usize = 12;
+
 /// The first bytes of every saved guest.
 pub const MAGIC: [u8; 8] = *b"QUORSAVE";
 /// Incremented when an older reader would misinterpret a newer stream. Device states are versioned separately.
@@ -182,8 +184,8 @@ impl<W: Write> FrameWriter<W> {
         let mut preamble = [0; PREAMBLE_BYTES];
         preamble[..8].copy_from_slice(&MAGIC);
         preamble[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
-        let checksum = crc32c::crc32c(&preamble[..12]);
-        preamble[12..].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = crc32c::crc32c(&preamble[..CHECKSUM_OFFSET]);
+        preamble[CHECKSUM_OFFSET..].copy_from_slice(&checksum.to_le_bytes());
         let mut writer = Self::answers(out);
         writer.put(&preamble)?;
         Ok(writer)
@@ -215,9 +217,10 @@ impl<W: Write> FrameWriter<W> {
         head[..4].copy_from_slice(&kind.code().to_le_bytes());
         head[4..8].copy_from_slice(&self.sequence.to_le_bytes());
         head[8..12].copy_from_slice(&(length as u32).to_le_bytes());
-        let checksum =
-            parts.iter().fold(crc32c::crc32c(&head[..12]), |checksum, part| crc32c::crc32c_append(checksum, part));
-        head[12..].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = parts
+            .iter()
+            .fold(crc32c::crc32c(&head[..CHECKSUM_OFFSET]), |checksum, part| crc32c::crc32c_append(checksum, part));
+        head[CHECKSUM_OFFSET..].copy_from_slice(&checksum.to_le_bytes());
         self.put(&head)?;
         for part in parts {
             self.put(part)?;
@@ -268,7 +271,7 @@ impl<R: Read> FrameReader<R> {
         if magic != MAGIC {
             return Err(FrameError::Magic { found: magic });
         }
-        if crc32c::crc32c(&preamble[..12]) != word(&preamble, 12) {
+        if crc32c::crc32c(&preamble[..CHECKSUM_OFFSET]) != word(&preamble, CHECKSUM_OFFSET) {
             return Err(FrameError::DamagedPreamble);
         }
         match word(&preamble, 8) {
@@ -299,7 +302,7 @@ impl<R: Read> FrameReader<R> {
         self.take(&mut head)?;
         let expected = self.sequence;
         let (code, sequence_number, length, checksum) =
-            (word(&head, 0), word(&head, 4), word(&head, 8), word(&head, 12));
+            (word(&head, 0), word(&head, 4), word(&head, 8), word(&head, CHECKSUM_OFFSET));
         let Some(kind) = FrameKind::of(code) else {
             return Err(FrameError::Kind { sequence: expected, kind: code });
         };
@@ -310,7 +313,8 @@ impl<R: Read> FrameReader<R> {
         let mut body = std::mem::take(&mut self.body);
         self.fill(&mut body, length as usize)?;
         let payload = &body[..length as usize];
-        let crc_matches = |part: &[u8]| crc32c::crc32c_append(crc32c::crc32c(&head[..12]), part) == checksum;
+        let crc_matches =
+            |part: &[u8]| crc32c::crc32c_append(crc32c::crc32c(&head[..CHECKSUM_OFFSET]), part) == checksum;
         let is_intact = match (kind, payload.split_at_checked(PAGES_HEAD_BYTES)) {
             (FrameKind::Pages, Some((head, pages))) => {
                 crc_matches(head) && head[RUN_HEAD_BYTES..] == pages_checksum(pages)

@@ -7,6 +7,12 @@ use vmm_control::{CpuConfig, SystemStrings};
 use super::{Board, MANUFACTURER, Structure, chassis, end_of_table, system_information};
 use crate::machine::layout::Window;
 
+const TYPE_PROCESSOR: u8 = 4;
+const TYPE_MEMORY_ARRAY: u8 = 16;
+const TYPE_MEMORY_DEVICE: u8 = 17;
+const TYPE_MAPPED_ADDRESS: u8 = 19;
+const TYPE_BOOT_INFORMATION: u8 = 32;
+
 const ENTRY_BYTES: u8 = 31;
 const MEMORY_ARRAY_HANDLE: u16 = 0x1000;
 const NO_ERROR_INFORMATION: u16 = 0xfffe;
@@ -24,7 +30,7 @@ pub(crate) fn files(board: &Board, system: &SystemStrings, cpu: CpuConfig, ram: 
     structures.extend([memory_array(bytes), memory_device(bytes)]);
     structures.extend((0..).zip(ram).map(|(index, range)| mapped_address(index, *range)));
     // Boot information: six reserved bytes, and the status "no errors".
-    structures.extend([Structure::new(32, 0x2000).data(&[0; 7]).finish(), end_of_table()]);
+    structures.extend([Structure::new(TYPE_BOOT_INFORMATION, 0x2000).data(&[0; 7]).finish(), end_of_table()]);
     (entry_point(&structures), structures.concat())
 }
 
@@ -48,7 +54,7 @@ fn processor(board: &Board, cpu: CpuConfig, socket: u16) -> Vec<u8> {
     const POPULATED_AND_ENABLED: u8 = 0x41;
     const UNKNOWN_CHARACTERISTICS: u16 = 2;
     let (cores, threads) = (cpu.cores as u8, (cpu.cores * cpu.threads) as u8);
-    Structure::new(4, 0x400 + socket)
+    Structure::new(TYPE_PROCESSOR, 0x400 + socket)
         .string(&format!("CPU {socket}"))
         .data(&[CENTRAL_PROCESSOR, OTHER])
         .string(MANUFACTURER)
@@ -74,7 +80,7 @@ fn memory_array(ram_bytes: u64) -> Vec<u8> {
     const MULTI_BIT_ECC: u8 = 6;
     const USE_EXTENDED: u64 = 0x8000_0000;
     let kib = (ram_bytes >> 10).min(USE_EXTENDED);
-    Structure::new(16, MEMORY_ARRAY_HANDLE)
+    Structure::new(TYPE_MEMORY_ARRAY, MEMORY_ARRAY_HANDLE)
         .data(&[OTHER, SYSTEM_MEMORY, MULTI_BIT_ECC])
         .data(&(kib as u32).to_le_bytes())
         .data(&NO_ERROR_INFORMATION.to_le_bytes())
@@ -90,7 +96,7 @@ fn memory_device(ram_bytes: u64) -> Vec<u8> {
     const DETAIL_OTHER: u16 = 2;
     const USE_EXTENDED: u32 = 0x7fff;
     let mib = (ram_bytes >> 20) as u32;
-    Structure::new(17, 0x1100)
+    Structure::new(TYPE_MEMORY_DEVICE, 0x1100)
         .data(&MEMORY_ARRAY_HANDLE.to_le_bytes())
         .data(&NO_ERROR_INFORMATION.to_le_bytes())
         // Total width and data width.
@@ -118,7 +124,7 @@ fn mapped_address(index: u16, range: Window) -> Vec<u8> {
         true => (bounds.map(|address| (address >> 10) as u32), [0; 2]),
         false => ([u32::MAX; 2], bounds),
     };
-    Structure::new(19, 0x1300 + index)
+    Structure::new(TYPE_MAPPED_ADDRESS, 0x1300 + index)
         .data(&kib.map(u32::to_le_bytes).concat())
         .data(&MEMORY_ARRAY_HANDLE.to_le_bytes())
         // Partition width.

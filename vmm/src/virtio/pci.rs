@@ -39,6 +39,8 @@ use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction, express, power};
 use crate::state::Version;
 use crate::sync::locked;
 
+const DEVICE_STATUS_OFFSET: u64 = 20;
+
 const VENDOR: u16 = 0x1af4;
 const FIRST_DEVICE_ID: u16 = 0x1040;
 const SUBSYSTEM: (u16, u16) = (0x1af4, 0x1100);
@@ -282,7 +284,7 @@ impl VirtioPci {
                 self.apply_device_events(inner);
                 inner.registers.read(region_offset, data);
                 // Byte 20 is the status. It must not read as zero until the device has stopped accessing guest memory.
-                if let (Some(old_status), Some(i)) = (inner.resetting, 20u64.checked_sub(region_offset))
+                if let (Some(old_status), Some(i)) = (inner.resetting, DEVICE_STATUS_OFFSET.checked_sub(region_offset))
                     && let Some(byte) = data.get_mut(i as usize)
                 {
                     *byte = old_status.max(1);

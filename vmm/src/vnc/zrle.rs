@@ -6,6 +6,8 @@ use flate2::{Compress, Compression, FlushCompress, Status};
 use super::ConnectionOrigin;
 use super::pixels::PixelWriter;
 
+const RUN_FLAG: u8 = 0x80;
+
 /// The maximum size of a ZRLE palette.
 const MAX_COLORS: usize = 127;
 /// Hash table size: a power of two, large enough that most slots are free.
@@ -162,7 +164,7 @@ fn write_tile(pixels: &[u32], width: usize, writer: &PixelWriter, palette: &mut 
             if len == 1 {
                 out.push(palette_index);
             } else {
-                out.push(palette_index | 0x80);
+                out.push(palette_index | RUN_FLAG);
                 write_run(len, out);
             }
         }

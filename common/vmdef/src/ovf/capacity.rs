@@ -9,6 +9,8 @@ use crate::error::Result;
 use crate::model::Location;
 use crate::tree::{self, Node};
 
+const SECTOR_BYTES: u64 = 512;
+
 const GIB: u64 = 1 << 30;
 
 /// The `ovf:capacity` of a disk.
@@ -22,7 +24,7 @@ pub struct DiskCapacity {
 impl DiskCapacity {
     /// Whether an intact disk can have this size.
     pub fn allows(self, bytes: u64) -> bool {
-        self.bytes.abs_diff(bytes) < if self.is_rounded { GIB } else { 512 }
+        self.bytes.abs_diff(bytes) < if self.is_rounded { GIB } else { SECTOR_BYTES }
     }
 }
 

@@ -10,6 +10,12 @@ use crate::model::{BootClass, OvirtLayer, OvirtSnapshot, SourceBus, SourceCdrom,
 use crate::tree::Node;
 use crate::values;
 
+const BIOS_TYPE_I440FX: u8 = 0;
+const BIOS_TYPE_Q35_OVMF: u8 = 2;
+const BIOS_TYPE_Q35_SECURE_BOOT: u8 = 3;
+const SERIAL_POLICY_VM_ID: &str = "1";
+const SERIAL_POLICY_CUSTOM: &str = "2";
+
 const UTC_ZONES: [&str; 4] = ["Etc/GMT", "Etc/UTC", "UTC", "Greenwich Standard Time"];
 /// The values of `default_boot_sequence`. C is the disk, D the CD-ROM and N the network.
 const BOOT_SEQUENCES: [&str; 15] =
@@ -24,8 +30,11 @@ pub(super) fn recognizes(envelope: &Node, system: &Node) -> bool {
 
 pub(super) fn read_settings(system: &Node, vm: &mut SourceVm) {
     // The values are one less than in the engine's API: i440fx, then Q35 with BIOS, UEFI and Secure Boot.
-    let chipset = system.take("BiosType", |kind| values::number::<u8>(kind).filter(|kind| *kind <= 3)).unwrap_or(0);
-    (vm.virtio_transitional, vm.uefi, vm.secure_boot) = (chipset == 0, chipset >= 2, chipset == 3);
+    let chipset = system
+        .take("BiosType", |kind| values::number::<u8>(kind).filter(|kind| *kind <= BIOS_TYPE_Q35_SECURE_BOOT))
+        .unwrap_or(0);
+    (vm.virtio_transitional, vm.uefi, vm.secure_boot) =
+        (chipset == BIOS_TYPE_I440FX, chipset >= BIOS_TYPE_Q35_OVMF, chipset == BIOS_TYPE_Q35_SECURE_BOOT);
     let is_set = |name| system.take(name, values::boolean) == Some(true);
     vm.highly_available = is_set("AutoStartup");
     vm.clipboard = is_set("IsSpiceCopyPasteEnabled");
@@ -76,9 +85,9 @@ fn read_smbios(system: &Node, vm: &mut SourceVm) {
     vm.smbios.uuid =
         system.take("@id", values::uuid).or_else(|| system.take("OperatingSystemSection/@id", values::uuid));
     // With the remaining policy, the serial number is the ID of whichever host runs the VM.
-    if system.take_if("SerialNumberPolicy", "1") {
+    if system.take_if("SerialNumberPolicy", SERIAL_POLICY_VM_ID) {
         vm.smbios.serial = vm.smbios.uuid.map(|uuid| uuid.to_string()).unwrap_or_default();
-    } else if system.take_if("SerialNumberPolicy", "2") {
+    } else if system.take_if("SerialNumberPolicy", SERIAL_POLICY_CUSTOM) {
         vm.smbios.serial = system.text("CustomSerialNumber").unwrap_or_default().to_owned();
     }
 }

@@ -11,6 +11,8 @@ use crate::model::{BootClass, Image, Restriction, SourceVm};
 use crate::tree::Node;
 use crate::values;
 
+const CABLE_CONNECTED_MINOR_VERSION: u32 = 16;
+
 /// The children of an `<Adapter>` that name what it is attached to.
 const ATTACHMENTS: [&str; 5] =
     ["BridgedInterface", "HostOnlyInterface", "HostOnlyNetwork", "InternalNetwork", "NATNetwork"];
@@ -96,7 +98,8 @@ fn read_adapters(machine: &Node, hardware: &Node, vm: &mut SourceVm) -> Result<(
     // The cable is connected by default from version 1.16 of the settings on.
     let minor_version =
         machine.peek("@version").and_then(|version| values::number::<u32>(version.split(['.', '-']).nth(1)?));
-    let is_connected_by_default = minor_version.is_none_or(|minor_version| minor_version >= 16);
+    let is_connected_by_default =
+        minor_version.is_none_or(|minor_version| minor_version >= CABLE_CONNECTED_MINOR_VERSION);
     let (enabled, disabled): (Vec<&Node>, Vec<&Node>) =
         network.peek_all("Adapter").partition(|adapter| adapter.peek("@enabled") == Some("true"));
     disabled.iter().for_each(|adapter| adapter.dismiss("the VM does not have the NIC"));

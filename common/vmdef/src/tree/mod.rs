@@ -24,6 +24,8 @@ pub(crate) use pattern::Irrelevant;
 use crate::error::{Error, Result};
 use crate::values;
 
+const MAX_QUOTED_CHARS: usize = 80;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 enum VisitState {
     #[default]
@@ -165,7 +167,7 @@ impl Node {
         self.take(path, parse).map(Some).ok_or_else(|| {
             let owner = self.label.get().unwrap_or(&self.name);
             let setting = format!("{owner} {path}").trim().to_owned();
-            Error::Invalid { setting, value: node.value.chars().take(80).collect(), expected }
+            Error::Invalid { setting, value: node.value.chars().take(MAX_QUOTED_CHARS).collect(), expected }
         })
     }
 

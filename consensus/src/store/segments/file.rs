@@ -18,6 +18,8 @@ use statemachine::codec::{self, CodecError, HEADER_LEN, RecordKind};
 use super::{SegmentError, StoredBatch};
 use crate::store::disk::{Disk, DiskFile};
 
+const SEAL_LENGTH_BYTES: u64 = 4;
+
 /// Version of this layout.
 pub const SEGMENT_FORMAT: u16 = 1;
 pub const SUFFIX: &str = ".seg";
@@ -117,16 +119,16 @@ pub fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<SegmentFile, SegmentErr
     let damaged = |why: String| SegmentError::Damaged { path: path.to_owned(), why };
     let file = disk.open(path)?;
     let bytes = file.len()?;
-    if bytes < 4 {
+    if bytes < SEAL_LENGTH_BYTES {
         return Err(damaged("it has no seal".to_owned()));
     }
     let mut seal_len = [0; 4];
-    file.read_at(bytes - 4, &mut seal_len)?;
+    file.read_at(bytes - SEAL_LENGTH_BYTES, &mut seal_len)?;
     let seal_len = u64::from(u32::from_le_bytes(seal_len));
-    if seal_len > (MAX_RECORD_LEN + HEADER_LEN) as u64 || seal_len + 4 > bytes {
+    if seal_len > (MAX_RECORD_LEN + HEADER_LEN) as u64 || seal_len + SEAL_LENGTH_BYTES > bytes {
         return Err(damaged("it has no seal".to_owned()));
     }
-    let end = bytes - 4 - seal_len;
+    let end = bytes - SEAL_LENGTH_BYTES - seal_len;
     let mut record = vec![0; seal_len as usize];
     file.read_at(end, &mut record)?;
     let seal: Seal = codec::open_value(RecordKind::SegmentSeal, &record, MAX_RECORD_LEN)

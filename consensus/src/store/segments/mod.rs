@@ -19,6 +19,8 @@ use self::file::{SegmentFile, SegmentId};
 use crate::store::disk::{Disk, DiskError};
 use crate::store::index::EventIndex;
 
+const OVERFULL_FACTOR: usize = 4;
+
 #[derive(Debug, Error)]
 pub enum SegmentError {
     #[error(transparent)]
@@ -140,7 +142,7 @@ impl Segments {
 
     /// Whether the unsealed batches far exceed one segment, so that the caller must seal synchronously.
     pub fn is_overfull(&self) -> bool {
-        self.state().unsealed_bytes >= self.seal_at_bytes.saturating_mul(4)
+        self.state().unsealed_bytes >= self.seal_at_bytes.saturating_mul(OVERFULL_FACTOR)
     }
 
     /// Makes all batches up to `upto` durable in sealed segments. Blocks.

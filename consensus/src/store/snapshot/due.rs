@@ -1,5 +1,7 @@
 //! Decides when to write a snapshot and how far to purge the log.
 
+const PURGES_PER_SNAPSHOT_INTERVAL: u64 = 10;
+
 /// A state up to this size is written whenever there are enough entries.
 const SMALL_STATE_BYTES: u64 = 8 << 20;
 /// The most log that a start can replay within a few seconds, however few entries it has.
@@ -42,7 +44,7 @@ impl Log {
     pub fn purge_upto(self, every_entries: u64, keep_behind: u64) -> Option<u64> {
         let is_long = self.disk_bytes > 2 * self.state_bytes.max(LONG_LOG_BYTES);
         let (retained_entries, min_purge_entries) =
-            if is_long { (0, 1) } else { (keep_behind, every_entries.div_ceil(10).max(1)) };
+            if is_long { (0, 1) } else { (keep_behind, every_entries.div_ceil(PURGES_PER_SNAPSHOT_INTERVAL).max(1)) };
         let upto = self.snapshot.saturating_sub(retained_entries);
         (upto >= self.purged + min_purge_entries).then_some(upto)
     }

@@ -203,7 +203,8 @@ impl Snapshots {
             // A newer snapshot may have been installed since this build was requested.
             let kept = (current.manifest.last_applied, current.manifest.head.seq);
             let requested = (applied.last_applied, fold.head.seq);
-            let is_covered = kept.0 >= requested.0 && kept.1 >= requested.1;
+            let ((stored_log_id, stored_seq), (requested_log_id, requested_seq)) = (kept, requested);
+            let is_covered = stored_log_id >= requested_log_id && stored_seq >= requested_seq;
             if is_covered && (kept != requested || current.manifest.membership == applied.membership) {
                 return Ok(current);
             }

@@ -21,6 +21,8 @@ use self::scan::Damage;
 use crate::store::disk::{Disk, DiskError, DiskFile};
 use crate::types::{Entry, LogId};
 
+const SEGMENT_HEADER_RESERVE_BYTES: u64 = 128;
+
 const SUFFIX: &str = ".wal";
 const SPARE_FILE: &str = "spare.tmp";
 const STAGED_FILE: &str = "next.tmp";
@@ -302,7 +304,7 @@ impl Wal {
     /// Rolls over to a new segment with space for at least `len` bytes of records.
     fn roll_over(&mut self, len: usize) -> Result<(), WalError> {
         let number = self.number() + 1;
-        let needed_bytes = len as u64 + 128;
+        let needed_bytes = len as u64 + SEGMENT_HEADER_RESERVE_BYTES;
         let spare = if needed_bytes <= self.segment_bytes { self.spare.take() } else { None };
         let bytes = self.segment_bytes.max(needed_bytes);
         let (file, end) = Self::create_segment(self.disk.as_ref(), &self.dir, bytes, number, self.end, spare)?;

@@ -30,6 +30,8 @@ use super::{Channel, Handler, Peer, PeerStream, RecordSink, RecordSource, Transp
 use crate::pki::{Clients, Identity, PkiError};
 use crate::tasks;
 
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
+
 pub const ALPN: &[u8] = b"quorate-raft/1";
 /// Six keep-alives fit into the idle timeout. More would be most of the traffic and CPU time of an idle host.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(250);
@@ -170,7 +172,7 @@ impl Transport for QuicTransport {
             }
             // Peers learn at once that we are gone, instead of after the idle timeout.
             for endpoint in &endpoints {
-                let _ = tokio::time::timeout(Duration::from_millis(500), endpoint.wait_idle()).await;
+                let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, endpoint.wait_idle()).await;
             }
         }
         .boxed()

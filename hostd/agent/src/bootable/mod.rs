@@ -19,6 +19,16 @@ use vmm_control::open::shell_word;
 
 use crate::reconcile::guest_files;
 
+const ISO_IDENTIFIER_RANGE: std::ops::Range<usize> = 0x8001..0x8006;
+const MBR_SIGNATURE_RANGE: std::ops::Range<usize> = 510..512;
+const MBR_PARTITION_TABLE_RANGE: std::ops::Range<usize> = 446..510;
+const MBR_SIGNATURE: [u8; 2] = [0x55, 0xaa];
+const MBR_BOOT_CODE_BYTES: usize = 440;
+const GPT_ENTRY_BYTES: usize = 128;
+const MBR_ENTRY_BYTES: usize = 16;
+const MBR_ENTRY_TYPE_OFFSET: usize = 4;
+const FAT_TYPE_OFFSETS: [usize; 2] = [54, 82];
+
 /// Enough for a partition table and the first volume descriptor of an ISO image.
 const HEAD_BYTES: usize = 64 << 10;
 /// The type of an EFI system partition, as GPT stores it.
@@ -71,7 +81,7 @@ pub fn warnings(name: &str, spec: &VmSpec, allowed_dirs: &[PathBuf], display_spe
 
 /// ISO 9660, or UDF alone.
 fn is_iso(head: &[u8]) -> bool {
-    matches!(&head[0x8001..0x8006], b"CD001" | b"BEA01")
+    matches!(&head[ISO_IDENTIFIER_RANGE], b"CD001" | b"BEA01")
 }
 
 fn not_iso_warning(vm: &str, path: &str) -> Message {
@@ -92,11 +102,13 @@ fn disk_warning(vm: &str, machine: MachineType, path: &str, head: &[u8]) -> Opti
         );
         return Some(Message::new("disk-is-wrapped", message_args(format), text));
     }
-    let has_boot_signature = head[510..512] == [0x55, 0xaa];
-    let is_bios_bootable = has_boot_signature && head[..440].iter().any(|byte| *byte != 0);
-    let has_gpt_esp = head.chunks(128).any(|entry| entry.starts_with(&ESP_TYPE_GUID));
-    let has_mbr_fat = head[446..510].chunks(16).any(|entry| FAT_PARTITION_TYPES.contains(&entry[4]));
-    let is_unpartitioned_fat = [54, 82].iter().any(|at| head[*at..].starts_with(b"FAT"));
+    let has_boot_signature = head[MBR_SIGNATURE_RANGE] == MBR_SIGNATURE;
+    let is_bios_bootable = has_boot_signature && head[..MBR_BOOT_CODE_BYTES].iter().any(|byte| *byte != 0);
+    let has_gpt_esp = head.chunks(GPT_ENTRY_BYTES).any(|entry| entry.starts_with(&ESP_TYPE_GUID));
+    let has_mbr_fat = head[MBR_PARTITION_TABLE_RANGE]
+        .chunks(MBR_ENTRY_BYTES)
+        .any(|entry| FAT_PARTITION_TYPES.contains(&entry[MBR_ENTRY_TYPE_OFFSET]));
+    let is_unpartitioned_fat = FAT_TYPE_OFFSETS.iter().any(|at| head[*at..].starts_with(b"FAT"));
     let is_uefi_bootable = has_boot_signature && (has_gpt_esp || has_mbr_fat || is_unpartitioned_fat);
     let (is_bootable, is_bootable_by_other, missing_structure, other_firmware) = match machine {
         MachineType::QBios1 | MachineType::QBios2 | MachineType::QBios3 => {

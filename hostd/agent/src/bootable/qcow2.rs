@@ -12,6 +12,8 @@ use vmm_control::image::header::{self, HEADER_REGION_BYTES};
 const OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
 const COMPRESSED_FLAG: u64 = 1 << 62;
 const ZERO_FLAG: u64 = 1;
+/// The qcow2 specification gives the offset of a compressed cluster `62 - (cluster_bits - 8)` bits.
+const COMPRESSED_OFFSET_BITS_BASE: u32 = 70;
 
 /// Overlays this image's data on `head`. `None` if the image cannot be read.
 pub(crate) fn over(path: &Path, mut head: Vec<u8>) -> Option<Vec<u8>> {
@@ -24,7 +26,8 @@ pub(crate) fn over(path: &Path, mut head: Vec<u8>) -> Option<Vec<u8>> {
         match if l2_offset == 0 { 0 } else { entry(file, l2_offset, cluster_index % entries_per_table)? } {
             entry if entry & COMPRESSED_FLAG != 0 => {
                 // The higher bits hold the sector count.
-                file.seek(SeekFrom::Start(entry & ((1 << (70 - header.cluster_bits)) - 1))).ok()?;
+                file.seek(SeekFrom::Start(entry & ((1 << (COMPRESSED_OFFSET_BITS_BASE - header.cluster_bits)) - 1)))
+                    .ok()?;
                 DeflateDecoder::new(file.take(2 * header.cluster_bytes())).read_exact(cluster).ok()?;
             }
             entry if entry & ZERO_FLAG != 0 => cluster.fill(0),

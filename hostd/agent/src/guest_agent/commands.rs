@@ -12,6 +12,8 @@ use super::AgentError;
 use super::client::{GuestAgent, IgnoredResponse};
 use super::responses::{self, FilesystemUse};
 
+const MAX_VERSION_BYTES: usize = 64;
+
 /// A healthy agent responds in milliseconds.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Freezing flushes the guest's dirty pages and runs its freeze hooks.
@@ -131,7 +133,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         // These two just succeeded, even if they are not listed.
         supported.extend([Command::Sync, Command::Info]);
         self.set_supported(supported.clone());
-        Ok(AgentInfo { version: responses::text(&raw.version, 64), supported })
+        Ok(AgentInfo { version: responses::text(&raw.version, MAX_VERSION_BYTES), supported })
     }
 
     pub async fn host_name(&mut self) -> Result<Option<String>, AgentError> {

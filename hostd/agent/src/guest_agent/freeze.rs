@@ -8,6 +8,8 @@ use tokio::sync::oneshot;
 
 use super::AgentError;
 
+const MAX_BACKOFF_EXPONENT: u32 = 16;
+
 /// Maximum duration of a freeze. A disk snapshot takes less than a second, and Windows thaws by itself after ten.
 pub const MAX_FROZEN_DURATION: Duration = Duration::from_secs(60);
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -50,7 +52,7 @@ impl Freeze {
 
     pub fn thaw_failed(&mut self, now: At) {
         let failures = self.failures();
-        let retry_delay = MIN_RETRY_DELAY * 2u32.saturating_pow(failures.min(16));
+        let retry_delay = MIN_RETRY_DELAY * 2u32.saturating_pow(failures.min(MAX_BACKOFF_EXPONENT));
         *self = Freeze::Thawing { from: now + retry_delay.min(MAX_RETRY_DELAY), failures: failures.saturating_add(1) };
     }
 

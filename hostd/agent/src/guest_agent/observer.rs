@@ -22,6 +22,8 @@ use statemachine::state::{GuestFacts, GuestFilesystem, GuestInterface, GuestOs};
 
 use super::commands::Command;
 
+const MAX_BACKOFF_EXPONENT: u32 = 16;
+
 pub const PING_INTERVAL: Duration = Duration::from_secs(10);
 pub const INTERFACES_INTERVAL: Duration = Duration::from_secs(30);
 pub const OTHER_FACTS_INTERVAL: Duration = Duration::from_secs(300);
@@ -197,7 +199,7 @@ impl Observer {
                 let delay = if query == Query::Info { PING_INTERVAL } else { RETRY_INTERVAL.min(query.interval()) };
                 self.postpone(query, now + delay);
                 self.timeouts = self.timeouts.saturating_add(1);
-                let ping_delay = PING_INTERVAL * 2u32.saturating_pow(self.timeouts.min(16) - 1);
+                let ping_delay = PING_INTERVAL * 2u32.saturating_pow(self.timeouts.min(MAX_BACKOFF_EXPONENT) - 1);
                 self.postpone(Query::Ping, now + ping_delay.min(PING_INTERVAL_MAX));
             }
         }

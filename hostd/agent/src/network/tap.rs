@@ -9,6 +9,10 @@ use rtnetlink::{Handle, LinkUnspec};
 
 use super::NetworkError;
 
+const ETHERNET_MTU: u32 = 1500;
+/// A bridge takes the lowest MAC address of its ports, so a tap gets a high one.
+const TAP_MAC_PREFIX: u8 = 0xfe;
+
 /// The kernel substitutes the lowest free number.
 const NAME_PATTERN: &str = "qtap%d";
 
@@ -81,8 +85,8 @@ async fn plug_into(
 /// A bridge delivers frames for the address of a port to the host, so the tap must never have the NIC's own address.
 fn host_side_mac(mac: MacAddr) -> MacAddr {
     match mac {
-        MacAddr(0xfe, b, c, d, e, f) => MacAddr(0xfe, !b, !c, !d, !e, !f),
-        MacAddr(_, b, c, d, e, f) => MacAddr(0xfe, b, c, d, e, f),
+        MacAddr(TAP_MAC_PREFIX, b, c, d, e, f) => MacAddr(TAP_MAC_PREFIX, !b, !c, !d, !e, !f),
+        MacAddr(_, b, c, d, e, f) => MacAddr(TAP_MAC_PREFIX, b, c, d, e, f),
     }
 }
 
@@ -107,7 +111,7 @@ async fn find_bridge(handle: &Handle, bridge: &str) -> Result<(u32, u32), Networ
         _ => None,
     });
     // Every link has an MTU; the fallback is Ethernet's.
-    Ok((link.header.index, mtu.unwrap_or(1500)))
+    Ok((link.header.index, mtu.unwrap_or(ETHERNET_MTU)))
 }
 
 pub(super) async fn find_link(handle: &Handle, name: &str) -> Result<LinkMessage, rtnetlink::Error> {

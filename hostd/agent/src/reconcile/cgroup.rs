@@ -15,6 +15,8 @@ use statemachine::ids::VmId;
 use thiserror::Error;
 use vmm_control::config::{MAX_NIC_QUEUE_PAIRS, MAX_NICS};
 
+const MAX_CPU_WEIGHT: u16 = 10_000;
+
 /// Limit on the VMM's non-vCPU threads and its kernel I/O threads: far more than it needs, and far fewer than a host
 /// can handle.
 const OTHER_TASKS_MAX: u32 = 1024;
@@ -53,7 +55,7 @@ impl CpuShares {
     /// `weight`, 1 to 10000, is relative to other guests under CPU contention. `cap_percent` is a hard limit in percent
     /// of one CPU.
     pub fn new(weight: u16, cap_percent: Option<u32>) -> Result<CpuShares, CpuSharesError> {
-        if !(1..=10_000).contains(&weight) {
+        if !(1..=MAX_CPU_WEIGHT).contains(&weight) {
             return Err(CpuSharesError::Weight(weight));
         }
         if cap_percent == Some(0) {

@@ -131,7 +131,8 @@ pub struct PreflightHandler(pub Arc<Preflight>, pub Weak<Member>);
 
 impl PeerHandler for PreflightHandler {
     fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
-        let (preflight, member) = (self.0.clone(), self.1.upgrade());
+        let PreflightHandler(preflight, member) = self;
+        let (preflight, member) = (preflight.clone(), member.upgrade());
         async move {
             let request =
                 codec::decode::<PreflightRequest>(&body).map_err(|error| RequestRejection::new(error.to_string()))?;

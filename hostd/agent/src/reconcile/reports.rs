@@ -14,6 +14,8 @@ use super::plan::{GuestExit, GuestReport, GuestReportKind};
 use crate::cluster::Cluster;
 use crate::lease::clock::Boottime;
 
+const MAX_RETRY_DOUBLINGS: u32 = 6;
+
 const RETRY_MIN_MS: u64 = 200;
 const RETRY_MAX_MS: u64 = 5_000;
 
@@ -194,7 +196,7 @@ impl Reports {
             }
             ReportResult::Failed(_) => {
                 let failures = self.held.get(&subject).map_or(0, |backoff| backoff.failures).saturating_add(1);
-                let wait_ms = (RETRY_MIN_MS << failures.min(6)).min(RETRY_MAX_MS);
+                let wait_ms = (RETRY_MIN_MS << failures.min(MAX_RETRY_DOUBLINGS)).min(RETRY_MAX_MS);
                 self.held.insert(subject, Backoff { seq: None, until: now.plus_ms(wait_ms), failures });
             }
         }

@@ -19,6 +19,9 @@ use super::guest_files::{self, GuestFilesError};
 use super::lease_grace;
 use super::write_ahead;
 
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
+
 /// How long to retry a lookup. This host may lag behind the log, or may have just started and still be mounting the
 /// domain.
 const RESOLVE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -157,7 +160,7 @@ impl Resolver {
         let disk_volumes = fold.state.chain_of_disk(disk)?.into_iter().filter(|(_, volume)| volume.disk == disk);
         let disk_volumes = disk_volumes.filter(|(id, _)| !fold.state.backup_volumes.contains(id));
         let allocated = disk_volumes.map(|(id, volume)| match volumes.store(volume.domain).ok()?.file(id) {
-            Some(file) => Some(file.metadata().ok()?.blocks() * 512),
+            Some(file) => Some(file.metadata().ok()?.blocks() * STAT_BLOCK_BYTES),
             None => Some(extents::bytes(&volume.extents)),
         });
         Some((bytes, allocated.sum::<Option<u64>>()?))

@@ -13,6 +13,9 @@ use statemachine::storage::DiskId;
 
 use crate::reconcile::resolve::Resolver;
 
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
+
 const SCAN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_AGE: Duration = Duration::from_secs(300);
 
@@ -91,7 +94,7 @@ fn disk(path: &Path, resolver: &Resolver) -> Option<DiskSize> {
     let metadata = file.metadata().ok()?;
     // A block device reports no length in its metadata, and is fully allocated.
     let bytes = rustix::fs::seek(&file, SeekFrom::End(0)).ok()?;
-    let allocated_bytes = if metadata.is_file() { metadata.blocks() * 512 } else { bytes };
+    let allocated_bytes = if metadata.is_file() { metadata.blocks() * STAT_BLOCK_BYTES } else { bytes };
     Some(DiskSize { bytes, allocated_bytes })
 }
 

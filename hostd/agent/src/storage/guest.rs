@@ -20,6 +20,11 @@ use crate::migration::source::wait_for_save_result;
 use crate::reconcile::hotplug::ControlConnection;
 use crate::reconcile::run_dir::RunDir;
 
+const SAVE_CHUNK_BYTES: u64 = 8 * MIB;
+const SAVE_OVERHEAD_MAX_BYTES: u64 = 256 * MIB;
+const REOPEN_WARNING_DELAY: Duration = Duration::from_secs(1);
+const REOPEN_RETRY_DELAY_MAX: Duration = Duration::from_secs(4);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 /// Windows thaws by itself after this long.
@@ -136,9 +141,9 @@ impl<'a> Guest<'a> {
             .map_err(to_storage_error)?;
         let (mut progress, mut chunk) =
             (Progress { done_bytes: 0, total_bytes: self.spec()?.memory_mib * MIB }, Vec::new());
-        while stream.by_ref().take(8 * MIB).read_to_end(&mut chunk).map_err(to_storage_error)? > 0 {
+        while stream.by_ref().take(SAVE_CHUNK_BYTES).read_to_end(&mut chunk).map_err(to_storage_error)? > 0 {
             progress.done_bytes += chunk.len() as u64;
-            if progress.done_bytes > 2 * progress.total_bytes + 256 * MIB {
+            if progress.done_bytes > 2 * progress.total_bytes + SAVE_OVERHEAD_MAX_BYTES {
                 return Err(to_storage_error("the VMM sent more data than the guest's memory size allows"));
             }
             permit.go_on(progress)?;
@@ -161,11 +166,11 @@ impl<'a> Guest<'a> {
             (self.spec().is_ok() && !is_mid_change() && log.pause(Duration::ZERO)).then(|| self.open())
         {
             // Early failures are only the lock of a file that is still being closed.
-            if retry_delay > Duration::from_secs(1) {
+            if retry_delay > REOPEN_WARNING_DELAY {
                 tracing::warn!(vm = %self.vm, "cannot reopen the guest's disks; retrying: {why}");
             }
             log.pause(retry_delay);
-            retry_delay = (retry_delay * 2).min(Duration::from_secs(4));
+            retry_delay = (retry_delay * 2).min(REOPEN_RETRY_DELAY_MAX);
         }
         if let Some(agent) = self.storage.agent.guest_agent(self.vm).filter(|_| self.is_frozen.take())
             && let Ok(Err(why)) = log.wait(async move { agent.thaw().await })

@@ -16,6 +16,8 @@ use crate::cluster::Cluster;
 use crate::lease::clock::Boottime;
 use crate::lease::record::ConfirmedGrant;
 
+const CATCH_UP_TIMEOUT: Duration = RETRY_DELAY.saturating_mul(4);
+
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
@@ -48,7 +50,7 @@ impl Log {
         let has_applied = self.fold().head.seq >= applied || {
             let mut fold = self.cluster.watch_fold();
             let caught_up = async move { fold.wait_for(|fold| fold.head.seq >= applied).await.is_ok() };
-            matches!(self.wait(async { tokio::time::timeout(4 * RETRY_DELAY, caught_up).await }), Ok(Ok(true)))
+            matches!(self.wait(async { tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await }), Ok(Ok(true)))
         };
         has_applied && self.has_lease()
     }

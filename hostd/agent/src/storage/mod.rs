@@ -108,10 +108,11 @@ struct Claim(Arc<Storage>, Vec<StorageSubject>);
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let mut claims = locked(&self.0.claims);
-        self.1.iter().for_each(|subject| *claims.entry(*subject).or_insert(1) -= 1);
+        let Claim(storage, subjects) = &*self;
+        let mut claims = locked(&storage.claims);
+        subjects.iter().for_each(|subject| *claims.entry(*subject).or_insert(1) -= 1);
         claims.retain(|_, threads| *threads > 0);
-        self.0.freed.send_replace(());
+        storage.freed.send_replace(());
     }
 }
 

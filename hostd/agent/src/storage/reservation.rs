@@ -21,6 +21,8 @@ use storage::{Error, Result};
 use super::{Storage, locked, monitor};
 use crate::text;
 
+const MAX_GRANT_DELAY_DOUBLINGS: u32 = 10;
+
 const TICK: Duration = Duration::from_millis(100);
 /// Between two listings of the paths.
 const PATH_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,7 +62,7 @@ struct GrantBackoff {
 
 impl GrantBackoff {
     fn record_grant(&mut self) {
-        self.next = Some(Instant::now() + RETRY_DELAY * (1 << self.grants.min(10)));
+        self.next = Some(Instant::now() + RETRY_DELAY * (1 << self.grants.min(MAX_GRANT_DELAY_DOUBLINGS)));
         self.grants += 1;
     }
 }

@@ -18,6 +18,8 @@ use tokio::sync::mpsc;
 
 use super::{Storage, StorageSubject, run_on_thread, worker};
 
+const BATCH_QUEUE_CAPACITY: usize = 4;
+
 /// Progress is synced and committed after this many bytes are written.
 const SYNC_INTERVAL_BYTES: u64 = 256 * MIB;
 /// Zeroed between two checks of the token.
@@ -37,7 +39,7 @@ pub async fn receive(
     mut decoder: Decoder,
     mut body: impl Stream<Item = Bytes> + Unpin,
 ) -> Result<u64> {
-    let (batch_sender, batch_receiver) = mpsc::channel(4);
+    let (batch_sender, batch_receiver) = mpsc::channel(BATCH_QUEUE_CAPACITY);
     let claim = storage.claim(vec![StorageSubject::Job(job)], false).ok_or(Error::Interrupted)?;
     // The thread ends its attempt even if this request is dropped.
     let writing = run_on_thread(move || attempt(&{ claim }.0, job, offset, batch_receiver));

@@ -6,6 +6,8 @@ use super::NameHistory;
 use super::template::UNKNOWN;
 use crate::event::EventView;
 
+const LISTED_ADDRESSES_MAX: usize = 8;
+
 pub(super) fn details(view: &EventView, names: &NameHistory) -> Option<String> {
     Some(match view.event().ok()? {
         Event::HostOverlayChanged(event) => {
@@ -57,7 +59,7 @@ pub(super) fn details(view: &EventView, names: &NameHistory) -> Option<String> {
         Event::SecurityGroupDefined(event) => join(event.definition.rules.iter(), ", "),
         Event::ExtendedRulesDefined(event) => join(event.rules.iter(), ", "),
         Event::AddressSetDefined(event) => match event.definition.addresses.len() {
-            0..=8 => join(event.definition.addresses.iter(), ", "),
+            0..=LISTED_ADDRESSES_MAX => join(event.definition.addresses.iter(), ", "),
             count => format!("{count} entries"),
         },
         Event::NicPolicyChanged(event) => {

@@ -16,6 +16,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
+const OFFSET_FIELD: Range<usize> = 0..8;
+const LENGTH_FIELD: Range<usize> = 8..16;
+const KIND_FIELD: Range<usize> = 16..CHECKSUM_OFFSET;
+const KIND_ZEROS: u64 = 0;
+const KIND_DATA: u64 = 1;
+
 pub const DATA_MAX_BYTES: usize = 4 << 20;
 /// Shorter runs of zeros are sent as data, to keep writes large. This is also the size of a qcow2 cluster.
 pub const ZERO_BLOCK_BYTES: usize = 64 << 10;
@@ -206,14 +212,14 @@ impl Decoder {
     }
 
     fn finish_header(&mut self, frames: &mut Vec<Frame>) -> Result<(), FrameError> {
-        let (offset, len, kind) = (self.field(0..8), self.field(8..16), self.field(16..CHECKSUM_OFFSET));
+        let (offset, len, kind) = (self.field(OFFSET_FIELD), self.field(LENGTH_FIELD), self.field(KIND_FIELD));
         self.checksum = crc32c::crc32c(&self.header[..CHECKSUM_OFFSET]);
         if self.allows_gaps {
             self.offset = self.offset.max(offset);
         }
         match (kind, offset.checked_add(len).filter(|_| offset == self.offset && len > 0)) {
-            (0, Some(end)) => frames.push(self.verify_frame(Frame::Zeros(offset..end))?),
-            (1, Some(_)) if len <= DATA_MAX_BYTES as u64 => self.data = Some((self.pool.take(len as usize), 0)),
+            (KIND_ZEROS, Some(end)) => frames.push(self.verify_frame(Frame::Zeros(offset..end))?),
+            (KIND_DATA, Some(_)) if len <= DATA_MAX_BYTES as u64 => self.data = Some((self.pool.take(len as usize), 0)),
             _ => return Err(FrameError::Header(self.offset)),
         }
         Ok(())

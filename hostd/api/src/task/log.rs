@@ -56,7 +56,7 @@ impl TaskLog {
 
     /// Drops the batches up to and including `seq`.
     pub fn start_after(&mut self, seq: Seq) {
-        let expired_count = self.records.partition_point(|record| record.0 <= seq);
+        let expired_count = self.records.partition_point(|(record_seq, ..)| *record_seq <= seq);
         self.records.drain(..expired_count);
         self.head = self.head.max(seq);
     }
@@ -71,7 +71,8 @@ impl TaskLog {
     /// that cannot affect that task.
     pub(super) fn replay(&self, task_filter: Option<TaskId>) -> (BTreeMap<TaskId, TaskView>, Option<Seq>) {
         let mut replay = TaskReplay::default();
-        let first_index = self.records.partition_point(|record| task_filter.is_some_and(|id| record.0 < id.seq));
+        let first_index =
+            self.records.partition_point(|(record_seq, ..)| task_filter.is_some_and(|id| *record_seq < id.seq));
         for (_, at, event) in self.records.range(first_index..) {
             if task_filter.is_none_or(|id| event.may_affect(id)) {
                 replay.apply(*at, event);

@@ -19,8 +19,10 @@ use crate::library::Backend;
 use crate::rustic_time::to_rustic;
 use crate::{BUFFER_ALIGNMENT, DiskSource, Environment};
 
+const GO_MODE_DIR: u32 = 1 << 31;
+
 /// restic stores modes as Go's `os.FileMode`, whose top bit marks a directory.
-const DIRECTORY_MODE: u32 = 1 << 31 | 0o700;
+const DIRECTORY_MODE: u32 = GO_MODE_DIR | 0o700;
 const FILE_MODE: u32 = 0o600;
 
 #[derive(Clone)]

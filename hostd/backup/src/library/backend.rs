@@ -71,7 +71,10 @@ impl Backend {
     }
 
     pub(crate) fn memory_file(&self, kind: FileType, id: &Id) -> Option<Bytes> {
-        lock(&self.memory).iter().find(|file| file.0 == kind && file.1 == *id).map(|file| file.2.clone())
+        lock(&self.memory)
+            .iter()
+            .find(|(file_kind, file_id, _)| *file_kind == kind && file_id == id)
+            .map(|(.., data)| data.clone())
     }
 
     /// The first read of a range that failed for a reason other than damage.
@@ -90,12 +93,16 @@ impl Backend {
     }
 
     pub(crate) fn list_files(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
-        if let Some((_, listing)) = self.listings.iter().find(|listing| listing.0 == kind) {
+        if let Some((_, listing)) = self.listings.iter().find(|(listed_kind, _)| *listed_kind == kind) {
             return Ok(listing.clone());
         }
         if self.memory_kinds.contains(&kind) {
             let memory = lock(&self.memory);
-            return Ok(memory.iter().filter(|file| file.0 == kind).map(|file| (file.1, file.2.len() as u32)).collect());
+            return Ok(memory
+                .iter()
+                .filter(|(file_kind, ..)| *file_kind == kind)
+                .map(|(_, id, data)| (*id, data.len() as u32))
+                .collect());
         }
         // The library lists the config only to see that none exists, which `Repository::create` has checked.
         if kind == FileType::Config {
@@ -129,7 +136,8 @@ impl Backend {
 
     /// Keeps recent packs in memory, because loading and hashing a whole pack for each tree is slow.
     fn read_tree_pack(&self, id: &Id) -> Result<Option<Bytes>> {
-        let recent_pack = lock(&self.tree_packs).iter().find(|pack| pack.0 == *id).map(|pack| pack.1.clone());
+        let recent_pack =
+            lock(&self.tree_packs).iter().find(|(pack_id, _)| pack_id == id).map(|(_, data)| data.clone());
         let data = match recent_pack {
             Some(data) => {
                 self.store.record_cache_read();
@@ -138,7 +146,7 @@ impl Backend {
             None => split_damage(self.read_file(FileType::Pack, id))?.ok(),
         };
         let mut packs = lock(&self.tree_packs);
-        packs.retain(|pack| pack.0 != *id);
+        packs.retain(|(pack_id, _)| pack_id != id);
         packs.push_front((*id, data.clone()));
         packs.truncate(RECENT_TREE_PACKS);
         Ok(data)
@@ -220,7 +228,7 @@ impl WriteBackend for Backend {
 
     fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
         if self.memory_kinds.contains(&kind) {
-            lock(&self.memory).retain(|file| (file.0, file.1) != (kind, *id));
+            lock(&self.memory).retain(|(file_kind, file_id, _)| (*file_kind, *file_id) != (kind, *id));
             return Ok(());
         }
         self.store.remove(kind, id).map_err(to_rustic_error)

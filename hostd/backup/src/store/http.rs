@@ -25,6 +25,8 @@ use super::MAX_FILE_BYTES;
 use super::rate::RateLimit;
 use crate::error::{Error, Result};
 
+const ERROR_CODE_MAX_CHARS: usize = 64;
+
 /// An upload counts as active each time the connection accepts this much.
 const UPLOAD_FRAME_BYTES: usize = 128 << 10;
 
@@ -183,7 +185,7 @@ fn status_error(status: StatusCode, body: &[u8]) -> Option<HttpError> {
     // Only the code is quoted, because the rest of the body may repeat the request with its signature.
     let body = String::from_utf8_lossy(body);
     let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code);
-    let code: String = code.chars().filter(char::is_ascii_alphanumeric).take(64).collect();
+    let code: String = code.chars().filter(char::is_ascii_alphanumeric).take(ERROR_CODE_MAX_CHARS).collect();
     let response = format!("HTTP {} {code}", status.as_u16());
     let error =
         |cause: &str, next_step| Error::unreachable(format!("{cause} ({})", response.trim())).next_step(next_step);

@@ -18,6 +18,9 @@ use fuser::{
 };
 use nix::mount::MsFlags;
 
+const STAT_BLOCK_BYTES: u64 = 512;
+const IO_BLOCK_BYTES: u32 = 4096;
+
 /// Attributes never change.
 const ATTRIBUTE_TTL: Duration = Duration::from_secs(3600);
 const FIRST_DISK_INODE: u64 = 2;
@@ -63,7 +66,7 @@ impl ImageFilesystem {
         FileAttr {
             ino: inode,
             size,
-            blocks: data_bytes.div_ceil(512),
+            blocks: data_bytes.div_ceil(STAT_BLOCK_BYTES),
             atime: UNIX_EPOCH,
             mtime: UNIX_EPOCH,
             ctime: UNIX_EPOCH,
@@ -75,7 +78,7 @@ impl ImageFilesystem {
             gid: 0,
             rdev: 0,
             flags: 0,
-            blksize: 4096,
+            blksize: IO_BLOCK_BYTES,
         }
     }
 }

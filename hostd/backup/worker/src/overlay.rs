@@ -14,6 +14,9 @@ use vmm::devices::block::qcow2::tables::ReadAt;
 use vmm_control::DiskFormat;
 use vmm_control::image::header::{self, HEADER_REGION_BYTES};
 
+const QCOW2_MAGIC: &[u8] = b"QFI\xfb";
+const L1_ENTRY_BYTES: u64 = 8;
+
 /// An update writes whole MiB. The rest of a larger cluster would have to come from the backing image.
 const MAX_CLUSTER_BYTES: u64 = 1 << 20;
 /// Satisfies O_DIRECT with either sector size.
@@ -40,7 +43,7 @@ fn validate(path: &Path, file: &ImageFile, disk_bytes: u64) -> io::Result<()> {
     let read = |offset: u64, length: u64| file.read_at(offset, length as usize);
     let file_bytes = file.bytes()?;
     let header_bytes = read(0, file_bytes.min(HEADER_REGION_BYTES as u64))?;
-    if !header_bytes.starts_with(b"QFI\xfb") {
+    if !header_bytes.starts_with(QCOW2_MAGIC) {
         return Err(io::Error::other("the overlay is not a qcow2 image"));
     }
     let header = header::parse(path, &header_bytes, file_bytes).map_err(io::Error::other)?;
@@ -50,7 +53,7 @@ fn validate(path: &Path, file: &ImageFile, disk_bytes: u64) -> io::Result<()> {
     if header.size < disk_bytes {
         return Err(io::Error::other(format!("the overlay has {} bytes, and the disk {disk_bytes}", header.size)));
     }
-    if read(header.l1_offset, header.l1_entries * 8)?.iter().any(|byte| *byte != 0) {
+    if read(header.l1_offset, header.l1_entries * L1_ENTRY_BYTES)?.iter().any(|byte| *byte != 0) {
         return Err(io::Error::other("the overlay is not empty"));
     }
     Ok(())

@@ -42,6 +42,9 @@ pub use error::ClientError;
 
 use connect::Endpoint;
 
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(150);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// A failover takes about a second; this covers several, and a host that catches up.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout of a request. Streams and consoles have none.
@@ -208,8 +211,8 @@ async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
 ) -> Result<T, ClientError> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     let mut backoff = ExponentialBuilder::default()
-        .with_min_delay(Duration::from_millis(150))
-        .with_max_delay(Duration::from_secs(1))
+        .with_min_delay(MIN_RETRY_DELAY)
+        .with_max_delay(MAX_RETRY_DELAY)
         .with_jitter()
         .without_max_times()
         .build();

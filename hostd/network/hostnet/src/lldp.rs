@@ -7,6 +7,12 @@ use std::time::{Duration, Instant};
 
 use statemachine::network::{LldpNeighbor, PhysicalNetwork};
 
+const MAC_BYTES: usize = 6;
+const CHASSIS_ID_MAC_SUBTYPE: u8 = 4;
+const PORT_ID_MAC_SUBTYPE: u8 = 3;
+const ADDRESS_FAMILY_IPV4: u8 = 1;
+const ADDRESS_FAMILY_IPV6: u8 = 2;
+
 pub(crate) const ETHER_TYPE: u16 = 0x88cc;
 /// No bridge forwards frames to this address, so they cannot come from a guest. LLDP's other addresses can.
 pub(crate) const NEAREST_BRIDGE_MAC: [u8; 6] = [0x01, 0x80, 0xc2, 0, 0, 0x0e];
@@ -50,7 +56,7 @@ impl NeighborTable {
 }
 
 fn parse(frame: &[u8]) -> Option<(LldpNeighbor, Duration)> {
-    let payload = frame.strip_prefix(&NEAREST_BRIDGE_MAC)?.get(6..)?.strip_prefix(&ETHER_TYPE.to_be_bytes())?;
+    let payload = frame.strip_prefix(&NEAREST_BRIDGE_MAC)?.get(MAC_BYTES..)?.strip_prefix(&ETHER_TYPE.to_be_bytes())?;
     let fields = fields(payload)?;
     let [(CHASSIS_ID, chassis), (PORT_ID, port), (TIME_TO_LIVE, seconds), optional_fields @ ..] = &fields[..] else {
         return None;
@@ -59,8 +65,8 @@ fn parse(frame: &[u8]) -> Option<(LldpNeighbor, Duration)> {
         |tlv_type: u8| optional_fields.iter().filter(move |(kind, _)| *kind == tlv_type).map(|(_, value)| *value);
     let neighbor = LldpNeighbor {
         interface: String::new(),
-        chassis_id: identifier(chassis, 4)?,
-        port_id: identifier(port, 3)?,
+        chassis_id: identifier(chassis, CHASSIS_ID_MAC_SUBTYPE)?,
+        port_id: identifier(port, PORT_ID_MAC_SUBTYPE)?,
         system_name: values_of_type(SYSTEM_NAME).find_map(text),
         port_description: values_of_type(PORT_DESCRIPTION).find_map(text),
         management_address: values_of_type(MANAGEMENT_ADDRESS).find_map(|value| {
@@ -107,8 +113,8 @@ fn identifier(value: &[u8], mac_subtype: u8) -> Option<String> {
 /// An address after its IANA family number.
 fn network_address(value: &[u8]) -> Option<IpAddr> {
     match value.split_first()? {
-        (1, address) => <[u8; 4]>::try_from(address).ok().map(IpAddr::from),
-        (2, address) => <[u8; 16]>::try_from(address).ok().map(IpAddr::from),
+        (&ADDRESS_FAMILY_IPV4, address) => <[u8; 4]>::try_from(address).ok().map(IpAddr::from),
+        (&ADDRESS_FAMILY_IPV6, address) => <[u8; 16]>::try_from(address).ok().map(IpAddr::from),
         _ => None,
     }
 }

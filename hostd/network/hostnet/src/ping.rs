@@ -9,6 +9,15 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with, 
 
 use crate::error::{OperationContext, Result};
 
+const IPV4_HEADER_BYTES: usize = 20;
+const IPV6_HEADER_BYTES: usize = 40;
+const ICMP_ECHO_REQUEST: u8 = 8;
+const ICMP_ECHO_REPLY: u8 = 0;
+const ICMPV6_ECHO_REQUEST: u8 = 128;
+const ICMPV6_ECHO_REPLY: u8 = 129;
+const IPV4_IHL_MASK: u8 = 0xf;
+const MAX_PACKET_BYTES: usize = 1 << 16;
+
 /// The size of an ordinary ping.
 pub(crate) const SMALL_PACKET_BYTES: u32 = 84;
 const TIMEOUT: Duration = Duration::from_millis(1500);
@@ -40,8 +49,8 @@ pub(crate) fn responders(addresses: impl IntoIterator<Item = IpAddr>) -> Result<
 
 fn send_in_family(mut pending_probes: BTreeSet<Probe>, is_ipv4: bool) -> Result<BTreeSet<Probe>> {
     let (family, protocol, header_bytes, request_type, reply_type) = match is_ipv4 {
-        true => (AddressFamily::INET, ipproto::ICMP, 20, 8, 0),
-        false => (AddressFamily::INET6, ipproto::ICMPV6, 40, 128, 129),
+        true => (AddressFamily::INET, ipproto::ICMP, IPV4_HEADER_BYTES, ICMP_ECHO_REQUEST, ICMP_ECHO_REPLY),
+        false => (AddressFamily::INET6, ipproto::ICMPV6, IPV6_HEADER_BYTES, ICMPV6_ECHO_REQUEST, ICMPV6_ECHO_REPLY),
     };
     let socket = socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, Some(protocol));
     // `UdpSocket` only provides `sendto` and `recvfrom` for the raw socket.
@@ -58,11 +67,11 @@ fn send_in_family(mut pending_probes: BTreeSet<Probe>, is_ipv4: bool) -> Result<
         packet.resize(*size as usize - header_bytes, 0);
         socket.send_to(&packet, (*address, 0)).is_ok()
     });
-    let (deadline, mut buffer, mut replied) = (Instant::now() + TIMEOUT, vec![0; 1 << 16], BTreeSet::new());
+    let (deadline, mut buffer, mut replied) = (Instant::now() + TIMEOUT, vec![0; MAX_PACKET_BYTES], BTreeSet::new());
     while !pending_probes.is_empty() && socket.set_read_timeout(Some(deadline - Instant::now())).is_ok() {
         let Ok((length, sender)) = socket.recv_from(&mut buffer) else { continue };
         // Only an IPv4 socket returns the IP header.
-        let icmp_offset = if is_ipv4 { usize::from(buffer[0] & 0xf) * 4 } else { 0 };
+        let icmp_offset = if is_ipv4 { usize::from(buffer[0] & IPV4_IHL_MASK) * 4 } else { 0 };
         let message = buffer.get(icmp_offset..length).unwrap_or_default();
         if message.first() == Some(&reply_type) && message.get(4..8) == Some(id_and_sequence.as_flattened()) {
             replied.extend(pending_probes.take(&(sender.ip(), (message.len() + header_bytes) as u32)));

@@ -10,6 +10,8 @@ use pnet_base::MacAddr;
 
 use crate::{DhcpSettings, Record, Table, TableFile};
 
+const EMBEDDED_IPV4_PREFIX_LEN: u8 = 96;
+
 const MAX_LABEL_BYTES: usize = 63;
 const MAX_NAME_BYTES: usize = 253;
 
@@ -99,7 +101,9 @@ impl Index {
         if !range.contains(&self.ipv6_address(last_32_bits)?) {
             return None;
         }
-        self.first_name_in(Ipv4Net::new(last_32_bits, range.prefix_len().saturating_sub(96)).ok()?)
+        self.first_name_in(
+            Ipv4Net::new(last_32_bits, range.prefix_len().saturating_sub(EMBEDDED_IPV4_PREFIX_LEN)).ok()?,
+        )
     }
 }
 

@@ -15,6 +15,10 @@ use crate::error::{OperationContext, Result};
 use crate::namespace::Namespace;
 use crate::{packet, tap};
 
+const FLAG_INBOUND: u32 = 1;
+const FLAG_OUTBOUND: u32 = 2;
+const BLOCK_OVERHEAD_BYTES: u32 = 12;
+
 const RECEIVE_BUFFER_BYTES: usize = 8 << 20;
 /// A call returns after this much, so that it does not hold its thread.
 const BATCH_BYTES: usize = 256 << 10;
@@ -128,7 +132,11 @@ impl Capture {
             }
         }
         // The flags are from the guest's view: 1 is inbound, and 2 outbound.
-        let flags: u32 = if message.address.is_some_and(|it| it.pkttype() == libc::PACKET_OUTGOING) { 1 } else { 2 };
+        let flags: u32 = if message.address.is_some_and(|it| it.pkttype() == libc::PACKET_OUTGOING) {
+            FLAG_INBOUND
+        } else {
+            FLAG_OUTBOUND
+        };
         let mut data = self.frame[..length.min(self.frame.len())].to_vec();
         if let Some(vlan_tag) = vlan_tag.filter(|_| data.len() >= MAC_ADDRESS_BYTES) {
             data.splice(MAC_ADDRESS_BYTES..MAC_ADDRESS_BYTES, vlan_tag.into_iter().flat_map(u16::to_be_bytes));
@@ -180,6 +188,6 @@ fn block(kind: u32, fields: &[u32], data: &[u8], options: &[(u16, &[u8])]) -> Ve
         append(&[code.to_le_bytes(), (value.len() as u16).to_le_bytes()].concat());
         append(value);
     }
-    let length = (body.len() as u32 + 12).to_le_bytes();
+    let length = (body.len() as u32 + BLOCK_OVERHEAD_BYTES).to_le_bytes();
     [&kind.to_le_bytes()[..], &length, &body, &length].concat()
 }

@@ -17,6 +17,8 @@ use crate::namespace::on_new_thread;
 use crate::underlay::VXLAN_OVERHEAD_BYTES;
 use crate::{nft, rules};
 
+const DEFAULT_MTU: u16 = 1500;
+
 /// The host's ends of the veth pairs to the networks are named this plus the VNI.
 pub const UPLINK_PREFIX: &str = "qnat";
 /// The IPv4, UDP and WireGuard headers, and the authentication tag.
@@ -172,7 +174,7 @@ pub(crate) fn file_servers(mounts: &str) -> Vec<&str> {
 pub fn largest_mtu(cluster_address: IpAddr, encrypted: bool) -> u16 {
     let mtu = interface_with_address(cluster_address).and_then(|name| Links::open().ok()?.find(&name).ok()?);
     // Loopback has 65536, which is unrelated to the links between hosts.
-    let mtu = mtu.and_then(|link| u16::try_from(link.mtu).ok()).unwrap_or(1500);
+    let mtu = mtu.and_then(|link| u16::try_from(link.mtu).ok()).unwrap_or(DEFAULT_MTU);
     let tunnel_overhead =
         if encrypted { WIREGUARD_OVERHEAD_BYTES + VXLAN_OVERHEAD_BYTES } else { VXLAN_OVERHEAD_BYTES };
     let overhead = tunnel_overhead + if cluster_address.is_ipv6() { IPV6_EXTRA_BYTES } else { 0 };

@@ -28,6 +28,8 @@ use crate::traffic::NetworkParts;
 use crate::underlay::{self, Endpoint, Underlay};
 use crate::{ipv6_gateway, nft, ports, tap};
 
+const TRANSIT_LINK_PREFIX_LEN: u8 = 31;
+
 /// The addresses of the veth pairs: one /31 for each of [`Network::TRANSIT_SLOTS`].
 pub(crate) const TRANSIT: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 64, 0), 18);
 
@@ -384,7 +386,7 @@ impl LocalNetwork {
         source.map_or(Ok(()), |source| host.add_address(device, source))?;
         for (links, name, address) in [(host, name.as_str(), host_address), (&mut self.links, UPLINK, uplink_address)] {
             let device = links.index(name)?;
-            links.add_address(device, Ipv4Net::new_assert(address, 31))?;
+            links.add_address(device, Ipv4Net::new_assert(address, TRANSIT_LINK_PREFIX_LEN))?;
             links.change(LinkUnspec::new_with_ifindex(device).mtu(mtu.into()).up())?;
         }
         enable_uplink(vni)?;

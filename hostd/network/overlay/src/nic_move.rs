@@ -101,7 +101,8 @@ impl Overlay {
         let Some((number, namespace)) = number.zip(Namespace::open(pin)) else { return Ok(()) };
         let mut links = namespace.run(Links::open)?;
         // A tap comes up last, so one that is down is the remainder of an interrupted move.
-        let is_misplaced = |tap: &Link| nics.get(&tap.name).is_some_and(|it| !it.1.contains(&number) || !tap.is_up);
+        let is_misplaced =
+            |tap: &Link| nics.get(&tap.name).is_some_and(|(_, networks)| !networks.contains(&number) || !tap.is_up);
         for tap in taps(&mut links)?.into_iter().filter(is_misplaced) {
             let detached = Namespace::pin(&self.detached_pin())?;
             detached.run(reset_sysctls)?;

@@ -13,6 +13,9 @@ use crate::error::{OperationContext, Result};
 use crate::namespace::Namespace;
 use crate::underlay::VXLAN_OVERHEAD_BYTES;
 
+const IPV4_IHL_MASK: u8 = 0xf;
+const MIN_BUFFERED_TARGETS: usize = 64;
+
 /// The probes in a row without a response that make a peer unreachable.
 pub(crate) const FAILURE_THRESHOLD: u8 = 3;
 /// For each attempt of [`ProbeRound::unreachable`].
@@ -48,7 +51,7 @@ impl ProbeRound {
         // `UdpSocket` only provides `sendto` and `recvfrom` for the raw socket.
         let socket = UdpSocket::from(self.namespace.run(|| open().during("open a socket for overlay probes"))?);
         // The socket also receives the requests of the peers.
-        let buffer_bytes = self.targets.len().max(64) * BUFFER_BYTES_PER_TARGET;
+        let buffer_bytes = self.targets.len().max(MIN_BUFFERED_TARGETS) * BUFFER_BYTES_PER_TARGET;
         sockopt::set_socket_recv_buffer_size_force(&socket, buffer_bytes)
             .and_then(|()| sockopt::set_socket_send_buffer_size_force(&socket, buffer_bytes))
             .during("size the probe socket")?;
@@ -60,7 +63,7 @@ impl ProbeRound {
         let (deadline, mut packet) = (Instant::now() + timeout, [0; 128]);
         while !self.targets.is_empty() && socket.set_read_timeout(Some(deadline - Instant::now())).is_ok() {
             let Ok((_, std::net::SocketAddr::V4(sender))) = socket.recv_from(&mut packet) else { continue };
-            let header_bytes = usize::from(packet[0] & 0xf) * 4;
+            let header_bytes = usize::from(packet[0] & IPV4_IHL_MASK) * 4;
             if packet[header_bytes] == ECHO_REPLY {
                 result.extend(self.targets.remove(sender.ip()).map(|(target, _)| (target, true)));
             }

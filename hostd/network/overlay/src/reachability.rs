@@ -70,7 +70,8 @@ impl Reachability {
     fn choose(&mut self, local_host: HostId, targets: BTreeSet<Target>) -> BTreeSet<Target> {
         let mut chosen = BTreeSet::new();
         for (encrypted, (rotation, retries)) in [false, true].into_iter().zip(&mut self.rotations) {
-            let mut ring: Vec<HostId> = targets.iter().filter(|it| it.1 == encrypted).map(|it| it.0).collect();
+            let mut ring: Vec<HostId> =
+                targets.iter().filter(|(_, is_encrypted)| *is_encrypted == encrypted).map(|(host, _)| *host).collect();
             ring.sort_by_key(|host| *host < local_host);
             let (following, rest) = ring.split_at(RING_NEIGHBORS.min(ring.len()));
             let (distant_hosts, preceding) = rest.split_at(rest.len().saturating_sub(RING_NEIGHBORS));
@@ -101,8 +102,10 @@ impl Reachability {
     }
 
     pub fn unreachable(&self, encrypted: bool) -> BTreeSet<HostId> {
-        let failing =
-            self.failures.iter().filter(|(target, failures)| target.1 == encrypted && **failures >= FAILURE_THRESHOLD);
+        let failing = self
+            .failures
+            .iter()
+            .filter(|((_, is_encrypted), failures)| *is_encrypted == encrypted && **failures >= FAILURE_THRESHOLD);
         failing.map(|((host, _), _)| *host).collect()
     }
 }

@@ -32,6 +32,8 @@ use crate::setup::{Depth, overlay_names};
 use crate::traffic::NetworkParts;
 use crate::underlay::{Endpoint, Underlay, inner_address};
 
+const MIN_OVERLAP_PREFIX_LEN: u8 = 16;
+
 const NO_ENDPOINT: &str = "the host has not reported its overlay endpoint yet";
 
 #[derive(Debug, Clone)]
@@ -280,7 +282,9 @@ impl Overlay {
         let overlap_warnings =
             self.plan.state().networks.iter().filter(|(_, it)| it.nat).filter_map(|(name, network)| {
                 // A summary route, such as 10.0.0.0/8, is no evidence that the subnet is in use.
-                let is_hidden = |route: &&Ipv4Net| route.prefix_len() >= 16 && overlaps(**route, network.subnet);
+                let is_hidden = |route: &&Ipv4Net| {
+                    route.prefix_len() >= MIN_OVERLAP_PREFIX_LEN && overlaps(**route, network.subnet)
+                };
                 let route = *self.host.routes.iter().find(is_hidden)?;
                 Some(Warning::Overlap { network: name.clone(), subnet: network.subnet, route })
             });

@@ -16,6 +16,9 @@ use crate::health::guest::{EXEMPT_ADDRESSES, PORT as SYNTHETIC_PORT, SYNTHETIC_M
 use crate::routing::LINK_PREFIX;
 use crate::{ipv6_gateway, tap};
 
+const IPV4_TCP_HEADER_BYTES: u16 = 40;
+const IPV6_TCP_HEADER_BYTES: u16 = 60;
+
 pub(crate) const BRIDGE: &str = "br0";
 pub(crate) const VXLAN: &str = "qvxlan";
 pub(crate) const UPLINK: &str = "quplink";
@@ -178,7 +181,8 @@ fn bridge_table(settings: &Settings) -> String {
         (gateway_mac(0), gateway_mac(settings.index), settings.subnet);
     let (flood_limit, mtu) = (flood_limit(), settings.mtu);
     let gateway = Ipv4Addr::from_bits(subnet.network().to_bits() | 1);
-    let [ipv4_mss, ipv6_mss] = [40, 60].map(|header_bytes| mtu.saturating_sub(header_bytes));
+    let [ipv4_mss, ipv6_mss] =
+        [IPV4_TCP_HEADER_BYTES, IPV6_TCP_HEADER_BYTES].map(|header_bytes| mtu.saturating_sub(header_bytes));
     let is_gateway = format!("& ff:ff:ff:ff:00:00 == {shared_gateway_mac}");
     let has_ipv6_gateway = settings.has_outbound_ipv6;
     let ipv6 = settings.ipv6_subnet.map(|subnet| ipv6_chains(subnet, has_ipv6_gateway));

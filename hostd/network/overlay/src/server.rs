@@ -25,6 +25,10 @@ use crate::namespace::Namespace;
 use crate::packet;
 use crate::rules::BRIDGE;
 
+const DHCP_SERVER_PORT: u16 = 67;
+const DNS_PORT: u16 = 53;
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 /// Each network's server has this uid plus its VNI. The range below it belongs to VMMs.
 const FIRST_UID: u32 = 0x7800_0000;
 /// A server that has run for this long has recovered from the failure of its predecessor.
@@ -243,7 +247,7 @@ impl Server {
         }
         let deadline = Instant::now() + EXIT_TIMEOUT;
         while self.is_running() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(5));
+            std::thread::sleep(EXIT_POLL_INTERVAL);
         }
         Ok(())
     }
@@ -257,7 +261,7 @@ impl Server {
 
 /// DHCP, DNS by UDP, DNS by TCP, and the IPv6 frames of the bridge.
 fn sockets(gateway: Ipv4Addr) -> io::Result<[OwnedFd; 4]> {
-    let dhcp = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 67))?;
+    let dhcp = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, DHCP_SERVER_PORT))?;
     dhcp.set_broadcast(true)?;
     setsockopt(&dhcp, sockopt::BindToDevice, &BRIDGE.into())?;
     // With checksum offload a guest gets a partial checksum, which clients with raw sockets reject. They accept none.
@@ -274,5 +278,10 @@ fn sockets(gateway: Ipv4Addr) -> io::Result<[OwnedFd; 4]> {
     };
     nix::errno::Errno::result(result)?;
     let ipv6 = packet::open(nix::net::if_::if_nametoindex(BRIDGE)?, libc::ETH_P_IPV6 as u16)?;
-    Ok([dhcp.into(), UdpSocket::bind((gateway, 53))?.into(), TcpListener::bind((gateway, 53))?.into(), ipv6])
+    Ok([
+        dhcp.into(),
+        UdpSocket::bind((gateway, DNS_PORT))?.into(),
+        TcpListener::bind((gateway, DNS_PORT))?.into(),
+        ipv6,
+    ])
 }

@@ -17,6 +17,10 @@ use crate::links::Links;
 use crate::namespace::{Namespace, reset_sysctls};
 use crate::wireguard::{Key, Peer, WireGuard};
 
+const DEFAULT_WIREGUARD_MTU: u16 = 1420;
+const DEFAULT_ETHERNET_MTU: u16 = 1500;
+const INNER_PREFIX_LEN: u8 = 16;
+
 const TUNNEL_DEVICE: &str = "qwg";
 /// A VXLAN device that only carries the probes of unencrypted networks.
 const PROBE_DEVICE: &str = "qprobe";
@@ -140,10 +144,11 @@ impl Underlay {
                 if state.networks.contains(name) { 0 } else { VLAN_TAG_BYTES.min(max_mtu.saturating_sub(mtu)) };
             mtu + tag_bytes + VXLAN_OVERHEAD_BYTES
         });
-        self.links.change(LinkUnspec::new_with_ifindex(device).mtu(mtus.max().unwrap_or(1420).into()))?;
+        self.links
+            .change(LinkUnspec::new_with_ifindex(device).mtu(mtus.max().unwrap_or(DEFAULT_WIREGUARD_MTU).into()))?;
         self.links.listen(device, port)?;
         if let Some(index) = index {
-            self.links.add_address(device, Ipv4Net::new_assert(inner_address(index, true), 16))?;
+            self.links.add_address(device, Ipv4Net::new_assert(inner_address(index, true), INNER_PREFIX_LEN))?;
         }
         let peer = |(host, overlay): (&HostId, &statemachine::network::HostOverlay)| {
             let (endpoint, address) = (state.overlay_address(*host, true)?, inner_address(overlay.index, true));
@@ -180,9 +185,10 @@ impl Underlay {
         let device = self.links.index(PROBE_DEVICE)?;
         // With a smaller MTU, a probe would be fragmented, and pass where the frames of guests do not.
         let mtus = state.tunneled_networks(false).map(|(_, mtu)| mtu);
-        self.links.change(LinkUnspec::new_with_ifindex(device).mtu(mtus.max().unwrap_or(1500).into()))?;
+        self.links
+            .change(LinkUnspec::new_with_ifindex(device).mtu(mtus.max().unwrap_or(DEFAULT_ETHERNET_MTU).into()))?;
         self.links.listen(device, endpoint.plain.port())?;
-        self.links.add_address(device, Ipv4Net::new_assert(inner_address(endpoint.index, false), 16))?;
+        self.links.add_address(device, Ipv4Net::new_assert(inner_address(endpoint.index, false), INNER_PREFIX_LEN))?;
         let mut desired_forwards = BTreeSet::new();
         for (peer, overlay) in state.host_overlays.iter().filter(|(peer, _)| **peer != endpoint.host) {
             let (ip, mac) = (inner_address(overlay.index, false), probe_mac(overlay.index));

@@ -5,6 +5,13 @@ use std::net::SocketAddrV4;
 use rustix::io::{Errno, Result};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, netlink, socket_with};
 
+const ATTRIBUTE_HEADER_BYTES: u16 = 4;
+const MESSAGE_TYPE_FIELD: std::ops::Range<usize> = 4..6;
+const INET_DIAG_REQUEST_BYTES: usize = 56;
+const SOURCE_PORT_FIELD: std::ops::Range<usize> = 8..10;
+const SOURCE_IP_FIELD: std::ops::Range<usize> = 12..16;
+const COOKIE_OFFSET: usize = 48;
+
 const HEADER_BYTES: usize = 16;
 /// From linux/sock_diag.h.
 const SOCK_DESTROY: u16 = 21;
@@ -13,7 +20,7 @@ const SOCK_DESTROY: u16 = 21;
 pub(super) fn find_family(name: &str) -> Result<()> {
     // A `genlmsghdr` of version 1, and an `nlattr` with a terminated string.
     let mut payload = vec![libc::CTRL_CMD_GETFAMILY as u8, 1, 0, 0];
-    payload.extend((4 + name.len() as u16 + 1).to_ne_bytes());
+    payload.extend((ATTRIBUTE_HEADER_BYTES + name.len() as u16 + 1).to_ne_bytes());
     payload.extend((libc::CTRL_ATTR_FAMILY_NAME as u16).to_ne_bytes());
     payload.extend(name.bytes());
     payload.resize((payload.len() + 1).next_multiple_of(4), 0);
@@ -23,11 +30,11 @@ pub(super) fn find_family(name: &str) -> Result<()> {
 /// Aborts one listening socket, with the request that `ss --kill` sends.
 pub(super) fn destroy_listener(address: SocketAddrV4) -> Result<()> {
     // An `inet_diag_req_v2` with the source of the socket and INET_DIAG_NOCOOKIE.
-    let mut payload = [0_u8; 56];
+    let mut payload = [0_u8; INET_DIAG_REQUEST_BYTES];
     payload[..2].copy_from_slice(&[libc::AF_INET as u8, libc::IPPROTO_TCP as u8]);
-    payload[8..10].copy_from_slice(&address.port().to_be_bytes());
-    payload[12..16].copy_from_slice(&address.ip().octets());
-    payload[48..].fill(0xff);
+    payload[SOURCE_PORT_FIELD].copy_from_slice(&address.port().to_be_bytes());
+    payload[SOURCE_IP_FIELD].copy_from_slice(&address.ip().octets());
+    payload[COOKIE_OFFSET..].fill(0xff);
     request(netlink::SOCK_DIAG, SOCK_DESTROY, &payload)
 }
 
@@ -43,7 +50,7 @@ fn request(protocol: Protocol, kind: u16, payload: &[u8]) -> Result<()> {
     rustix::io::write(&socket, &message)?;
     let mut response = [0_u8; HEADER_BYTES + 4];
     rustix::io::read(&socket, &mut response[..])?;
-    let is_error = response[4..6] == (libc::NLMSG_ERROR as u16).to_ne_bytes();
+    let is_error = response[MESSAGE_TYPE_FIELD] == (libc::NLMSG_ERROR as u16).to_ne_bytes();
     match i32::from_ne_bytes(std::array::from_fn(|index| response[HEADER_BYTES + index])) {
         code @ ..0 if is_error => Err(Errno::from_raw_os_error(-code)),
         _ => Ok(()),

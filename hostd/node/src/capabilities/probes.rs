@@ -15,6 +15,9 @@ use statemachine::state::HostCapability;
 use super::netlink;
 use crate::text::one_line;
 
+const IO_URING_PARAMS_WORDS: usize = 30;
+const IO_URING_FLAGS_INDEX: usize = 2;
+
 /// Loading a kernel module can hang.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -66,8 +69,8 @@ fn io_uring() -> Finding {
     /// The newest feature that the VMM's rings need.
     const IORING_SETUP_R_DISABLED: u32 = 1 << 6;
     // An `io_uring_params`, whose third field has the flags.
-    let mut parameters = [0_u32; 30];
-    parameters[2] = IORING_SETUP_R_DISABLED;
+    let mut parameters = [0_u32; IO_URING_PARAMS_WORDS];
+    parameters[IO_URING_FLAGS_INDEX] = IORING_SETUP_R_DISABLED;
     // SAFETY: the kernel accesses only the 120 bytes of the parameters.
     let ring = unsafe { libc::syscall(libc::SYS_io_uring_setup, 1_usize, parameters.as_mut_ptr()) };
     if ring < 0 {

@@ -30,6 +30,8 @@ use vmm_control::{MAX_LEASE_NS, QUIESCE_TIMEOUT_NS};
 use super::clock_lag::ClockLagEvidence;
 use super::wire::{Grant, GrantRejection, Heartbeat};
 
+const CLOCK_MEDIAN_MIN_HOSTS: usize = 3;
+
 /// A time on this host's monotonic clock, counted from the start of the process.
 pub type MonotonicTime = Duration;
 
@@ -430,7 +432,7 @@ impl LeaseManager {
             .hosts_with_recent_heartbeat(now)
             .map(|(host, host_state)| (host_state.clock_offset_ms, *host))
             .collect();
-        if offsets.len() < 3 {
+        if offsets.len() < CLOCK_MEDIAN_MIN_HOSTS {
             return None;
         }
         offsets.sort_unstable();

@@ -35,6 +35,9 @@ use self::wire::{GrantRejection, GrantResponse, GrantTerms, Heartbeat};
 use crate::cluster::Cluster;
 use crate::config::Config;
 
+const ROUND_QUEUE_MAX: usize = 4;
+const PROPOSAL_QUEUE_MAX: usize = 64;
+
 /// Capacity of the heartbeat queue. The lease manager drains it immediately, so only a flood fills it.
 const HEARTBEAT_QUEUE_MAX: usize = 1024;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -77,8 +80,8 @@ pub struct Grants {
 impl Grants {
     pub fn spawn(timers: Timers, cluster: Arc<dyn Cluster>) -> Arc<Grants> {
         let (arrivals, inbox) = mpsc::channel(HEARTBEAT_QUEUE_MAX);
-        let (rounds, round_results) = mpsc::channel(4);
-        let (proposals, proposal_results) = mpsc::channel(64);
+        let (rounds, round_results) = mpsc::channel(ROUND_QUEUE_MAX);
+        let (proposals, proposal_results) = mpsc::channel(PROPOSAL_QUEUE_MAX);
         let counters = Arc::new(GrantCounters::default());
         let manager = Arc::new(Mutex::new(LeaseManager::new(timers)));
         let shutdown = CancellationToken::new();

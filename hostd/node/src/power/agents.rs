@@ -15,6 +15,8 @@ use tokio::time::Instant;
 
 use crate::text::abridged;
 
+const EXIT_CODE_POWER_OFF: i32 = 2;
+
 /// BMCs are slow, but an agent that takes longer than this is hung.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(40);
 /// Options for the seconds that an agent waits after it has sent its command.
@@ -142,7 +144,7 @@ impl Agents {
     pub async fn status(&self, device: &Device) -> Result<PowerAction, String> {
         match self.run(device, "status").await? {
             (0, _) => Ok(PowerAction::On),
-            (2, _) => Ok(PowerAction::Off),
+            (EXIT_CODE_POWER_OFF, _) => Ok(PowerAction::Off),
             (_, message) => Err(message),
         }
     }
@@ -223,7 +225,7 @@ async fn run_agent(path: &Path, device: &Device, action: &str) -> std::io::Resul
     let output = child.wait_with_output().await?;
     // Exit code 2 means both "off" and "bad arguments" (EC_BAD_ARGS). With the first an agent prints the status.
     let is_error = !output.stderr.is_empty() && !String::from_utf8_lossy(&output.stdout).contains("Status: OFF");
-    let code = output.status.code().filter(|code| *code != 2 || !is_error).unwrap_or(1);
+    let code = output.status.code().filter(|code| *code != EXIT_CODE_POWER_OFF || !is_error).unwrap_or(1);
     let message = [output.stdout, output.stderr].concat();
     Ok((code, String::from_utf8_lossy(&message).into_owned()))
 }

@@ -27,6 +27,8 @@ use crate::peer::kind;
 use crate::text::one_line;
 use crate::work_limit::WorkLimit;
 
+const PARALLEL_CHECKS_GROWTH_FACTOR: usize = 4;
+
 /// Enough for a live host to check a few files. A check that has not finished by then counts as failed.
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of hosts queried in parallel. The first host is queried alone.
@@ -186,7 +188,7 @@ async fn check_ranked_hosts(
             host_failures.truncate(PreflightFailure::MAX);
             return host_failures;
         }
-        parallel_checks = (parallel_checks * 4).min(PARALLEL_CHECKS_MAX);
+        parallel_checks = (parallel_checks * PARALLEL_CHECKS_GROWTH_FACTOR).min(PARALLEL_CHECKS_MAX);
     }
 }
 

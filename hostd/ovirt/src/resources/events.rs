@@ -14,6 +14,9 @@ use crate::site::{decode, if_visible};
 use crate::wire::{Tree, reference, time};
 use crate::{Fault, Result, Site};
 
+const FIRST_WINDOW_BATCHES: u64 = 256;
+const WINDOW_GROWTH_FACTOR: u64 = 8;
+
 /// An index is `seq * PER_BATCH + position`, so that it works as a cursor.
 const INDEXES_PER_BATCH: u64 = 65_536;
 const DEFAULT_PAGE_SIZE: usize = 1000;
@@ -161,7 +164,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
     let is_newest_first = matches!(query.search.order, None | Some((Time("time"), true)));
     let page_size = query.max.or(query.from.is_none().then_some(DEFAULT_PAGE_SIZE)).filter(|_| is_newest_first);
     let limit = page_size.unwrap_or(usize::MAX).saturating_mul(query.search.page.unwrap_or(1));
-    let (mut items, mut window, mut before) = (Vec::new(), 256, u64::MAX);
+    let (mut items, mut window, mut before) = (Vec::new(), FIRST_WINDOW_BATCHES, u64::MAX);
     while items.len() < limit && before > oldest_seq {
         let after = last_seq.saturating_sub(window).max(oldest_seq);
         for event in mapped_events_after(&call, after).await?.into_iter().rev() {
@@ -170,7 +173,7 @@ async fn list(call: Call) -> Result<Vec<Value>> {
                 items.extend(item.filter(|item| query.search.matches(item, query.is_case_sensitive)));
             }
         }
-        (window, before) = (window * 8, after);
+        (window, before) = (window * WINDOW_GROWTH_FACTOR, after);
     }
     Ok(items)
 }

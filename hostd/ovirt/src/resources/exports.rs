@@ -50,7 +50,8 @@ async fn list(call: Call, kind: BackupKind) -> Result<Vec<Value>> {
     let mut items: Vec<Value> = Vec::new();
     for entry in exports(&call, &call.parent, kind).await? {
         let backup = &entry.backup;
-        let (name, version) = backup.vm.split_once('@').map_or((&*backup.vm, None), |it| (it.0, Some(it.1)));
+        let (name, version) =
+            backup.vm.split_once('@').map_or((&*backup.vm, None), |(name, version)| (name, Some(version)));
         items.retain(|older| older.id() != object_id(&entry));
         items.push(json!({
             "id": object_id(&entry), "name": name, "creation_time": time(backup.at), "_backup": backup.id,

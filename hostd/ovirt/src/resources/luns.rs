@@ -158,7 +158,7 @@ pub(super) async fn add(call: Call) -> Result<String> {
     let default_name = call.parent["name"].as_str().map_or("lun".to_owned(), |vm| format!("{vm}_Disk"));
     let (name, is_shareable) = (read_name(&call, Some(&default_name)).await?, input.is_set("shareable")?);
     let body = json!({
-        "id": input.uuid("id")?, "name": name.as_ref().map(|it| &it.0), "description": annotation(input, "description")?,
+        "id": input.uuid("id")?, "name": name.as_ref().map(|(native_name, _)| native_name), "description": annotation(input, "description")?,
         "wwid": wwid, "iscsi": iscsi, "password": password,
     });
     let id = call.write("POST", "luns", body).await?.id.unwrap_or_default();
@@ -204,7 +204,7 @@ pub(super) async fn update(call: Call) -> Result {
     }
     if name.is_some() || description.is_some() || password.is_some() {
         register(&call, &call.item).await?;
-        let change = json!({"name": name.as_ref().map(|it| &it.0), "description": description, "password": password});
+        let change = json!({"name": name.as_ref().map(|(native_name, _)| native_name), "description": description, "password": password});
         call.patch(&format!("luns/{id}"), change).await?;
     }
     annotate(&call, id, name, [shareable, is_unfiltered]).await

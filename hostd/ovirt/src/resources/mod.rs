@@ -60,6 +60,8 @@ use crate::Result;
 use crate::collection::Collection;
 use crate::input::Input;
 
+const DNS_LABEL_CHARS_MAX: usize = 60;
+
 /// The id of the template `Blank`, of the root tag, and of a VM's CD-ROM drive.
 pub(crate) const ZERO_ID: &str = "00000000-0000-0000-0000-000000000000";
 const MIB: u64 = 1 << 20;
@@ -130,7 +132,8 @@ fn annotation(input: &Input, path: &str) -> Result<Option<String>> {
 
 /// The closest name that Quorate accepts for a network, profile or NIC. oVirt's name is kept as an annotation.
 fn dns_label(name: &str) -> String {
-    let replaced: String = name.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '-' }).take(60).collect();
+    let replaced: String =
+        name.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '-' }).take(DNS_LABEL_CHARS_MAX).collect();
     replaced.trim_matches('-').to_ascii_lowercase()
 }
 

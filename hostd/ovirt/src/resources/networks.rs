@@ -16,6 +16,8 @@ use crate::search::Fields;
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
+const LABEL_BYTES_MAX: usize = 50;
+
 const KIND: &str = "network";
 pub(super) const MANAGEMENT_NAME: &str = "ovirtmgmt";
 /// As in `/v1`.
@@ -316,7 +318,7 @@ async fn set_label(call: &Call, label: &str) -> Result {
 
 async fn add_label(call: Call) -> Result<String> {
     let label = call.input.required("id")?;
-    if label.len() > 50 || !label.bytes().all(|it| it.is_ascii_alphanumeric() || b"_-".contains(&it)) {
+    if label.len() > LABEL_BYTES_MAX || !label.bytes().all(|it| it.is_ascii_alphanumeric() || b"_-".contains(&it)) {
         return Err(call.input.invalid("id", "must have at most 50 letters, digits, `_` and `-`"));
     }
     if let Some(existing_label) = call.parent["_label"].as_str().filter(|it| *it != label) {

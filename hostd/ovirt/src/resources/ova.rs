@@ -13,6 +13,10 @@ use crate::site::{OvaTask, if_visible};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
+const WARNING_BYTES_MAX: usize = 3000;
+const NAME_STEM_CHARS_MAX: usize = 32;
+const NAME_SUFFIX_CHARS: usize = 8;
+
 /// The key of the import in the cache of its request.
 const COMPLETED_CACHE_KEY: &str = "completed imports";
 
@@ -60,7 +64,10 @@ async fn log_warnings(call: &Call, subject: String, warnings: &str) -> Result {
     let text = words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
     match text.is_empty() {
         true => Ok(()),
-        false => external_events::warn(call, format!("{subject}: {}", &text[..text.floor_char_boundary(3000)])).await,
+        false => {
+            external_events::warn(call, format!("{subject}: {}", &text[..text.floor_char_boundary(WARNING_BYTES_MAX)]))
+                .await
+        }
     }
 }
 
@@ -179,8 +186,8 @@ async fn import_template(call: Call) -> Result<String> {
 }
 
 fn temporary_name(call: &Call, template: &str) -> String {
-    let stem: String = dns_label(template).chars().take(32).collect();
-    format!("ova-{stem}-{}", &call.backend.new_id().to_string()[..8])
+    let stem: String = dns_label(template).chars().take(NAME_STEM_CHARS_MAX).collect();
+    format!("ova-{stem}-{}", &call.backend.new_id().to_string()[..NAME_SUFFIX_CHARS])
 }
 
 /// Like a `POST` to a top-level collection.

@@ -8,6 +8,11 @@ use statemachine::state::Permission;
 
 use crate::wire::Tree;
 
+const CONSUME_QUOTA: u16 = 901;
+const ATTACH_DISK_PROFILE: u16 = 1563;
+const CONFIGURE_MAC_POOL: u16 = 1663;
+const ASSIGN_CPU_PROFILE: u16 = 1668;
+
 pub(super) type Permits = BTreeSet<u16>;
 
 pub(super) const LOGIN: u16 = 1300;
@@ -38,7 +43,7 @@ const NAMES: &str = "1:create_vm 2:delete_vm 3:edit_vm_properties 5:change_vm_cd
     1664:connect_to_serial_console 1665!delete_cpu_profile 1666!update_cpu_profile 1667!create_cpu_profile \
     1668!assign_cpu_profile";
 /// Quorate requires no permission for signing in, or for using a quota, a profile or a MAC pool.
-const UNRESTRICTED: [u16; 5] = [LOGIN, 901, 1563, 1663, 1668];
+const UNRESTRICTED: [u16; 5] = [LOGIN, CONSUME_QUOTA, ATTACH_DISK_PROFILE, CONFIGURE_MAC_POOL, ASSIGN_CPU_PROFILE];
 /// A permission, the permits of everything that it allows, and narrower permits that it then covers too.
 const PERMISSIONS: [(Permission, &[u16], &[u16]); 11] = [
     (Permission::VmPower, &[17, 18, 19, 21, 22], &[23]),
@@ -91,7 +96,11 @@ pub(super) fn find(permit: &Value) -> Option<u16> {
 
 /// The permissions that allow nothing beyond the permits.
 pub(super) fn permissions(permits: &Permits) -> BTreeSet<Permission> {
-    PERMISSIONS.iter().filter(|(_, needed, _)| needed.iter().all(|id| permits.contains(id))).map(|it| it.0).collect()
+    PERMISSIONS
+        .iter()
+        .filter(|(_, needed, _)| needed.iter().all(|id| permits.contains(id)))
+        .map(|(permission, ..)| *permission)
+        .collect()
 }
 
 /// The fewest permits that give the permissions.
@@ -107,16 +116,19 @@ pub(super) fn describe_ineffective(permits: &Permits, scope: ScopeKind) -> Optio
         Permission::VmCreate | Permission::DiskManage => scope != ScopeKind::Vm,
         _ => true,
     };
-    let (granted, permit_name) =
-        (permissions(permits), |id: &u16| table().find(|it| it.0 == *id).map_or("", |it| it.1));
+    let (granted, permit_name) = (permissions(permits), |id: &u16| {
+        table().find(|(permit_id, ..)| permit_id == id).map_or("", |(_, name, _)| name)
+    });
     // In oVirt too, a permit for hosts or clusters does nothing on a VM.
     let is_relevant = |id: &u16| scope != ScopeKind::Vm || matches!(id, 1..=15 | 17..=23 | 502 | 1101..=1110 | 1664);
     let ineffective = permits.iter().filter(|id| is_relevant(id) && !UNRESTRICTED.contains(id)).filter_map(|id| {
-        let mut rows = PERMISSIONS.iter().filter(|it| applies(&it.0) && (it.1.contains(id) || it.2.contains(id)));
-        if rows.clone().any(|it| granted.contains(&it.0)) {
+        let mut rows = PERMISSIONS.iter().filter(|(permission, needed, implied)| {
+            applies(permission) && (needed.contains(id) || implied.contains(id))
+        });
+        if rows.clone().any(|(permission, ..)| granted.contains(permission)) {
             return None;
         }
-        let missing = rows.next().into_iter().flat_map(|it| it.1).filter(|id| !permits.contains(id));
+        let missing = rows.next().into_iter().flat_map(|(_, needed, _)| *needed).filter(|id| !permits.contains(id));
         Some(match missing.map(permit_name).collect::<Vec<_>>().join(" and ") {
             missing if missing.is_empty() => permit_name(id).to_owned(),
             missing => format!("{} (needs {missing})", permit_name(id)),

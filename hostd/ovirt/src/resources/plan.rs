@@ -45,7 +45,7 @@ fn scope(object: &str) -> Option<ScopeKind> {
     OBJECTS
         .iter()
         .find(|(.., element)| *element == object)
-        .map(|it| it.0)
+        .map(|(scope, ..)| *scope)
         .or((object == "system").then_some(ScopeKind::Site))
 }
 
@@ -55,7 +55,7 @@ pub fn permission(role: &Value, object: &str) -> Support {
         let object_without_roles = WITHOUT_ROLES.iter().find(|(_, element, _)| *element == object);
         return Support::Dropped(no_roles_message(
             object,
-            object_without_roles.map_or("grant a role on an object above it", |it| it.2),
+            object_without_roles.map_or("grant a role on an object above it", |(.., hint)| *hint),
         ));
     };
     let no_equivalent = Support::Dropped(format!("Quorate has no equivalent of this role on a {object}"));
@@ -76,7 +76,8 @@ pub fn rank(role: &Value, object: &str) -> Option<u8> {
 pub fn quota(cluster_limits: &[Value], storage_limits: &[Value]) -> Support {
     let mut has_limit = false;
     for (kind, limits) in KINDS.into_iter().zip([cluster_limits, storage_limits]) {
-        let amounts = limits.iter().flat_map(|limit| kind.resources.iter().filter_map(|it| limit[it.0].scalar()));
+        let amounts =
+            limits.iter().flat_map(|limit| kind.resources.iter().filter_map(|(element, ..)| limit[*element].scalar()));
         let is_finite = amounts.filter_map(|text| text.trim().parse::<f64>().ok()).any(|amount| amount >= 0.0);
         if limits.len() > 1 && (is_finite || limits.iter().any(|it| it[kind.element].is_null())) {
             let noun = kind.element.replace('_', " ");

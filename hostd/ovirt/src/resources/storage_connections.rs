@@ -11,6 +11,8 @@ use crate::site::id_of;
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
+const ISCSI_PORT: u16 = 3260;
+
 /// Followed by the id. The value is the portal, a space and the target.
 const KEY_PREFIX: &str = "ovirt/storage_connection/";
 
@@ -64,7 +66,8 @@ async fn add(call: Call) -> Result<String> {
         return Err(input.invalid("type", "must be `iscsi`; any other connection is created with its storage domain"));
     }
     let address: IpAddr = input.parsed("address", "an IP address")?.ok_or_else(|| input.missing("address"))?;
-    let (portal, target) = (SocketAddr::new(address, input.number("port")?.unwrap_or(3260)), input.required("target")?);
+    let (portal, target) =
+        (SocketAddr::new(address, input.number("port")?.unwrap_or(ISCSI_PORT)), input.required("target")?);
     let connection = iscsi_connection(portal, &target);
     let is_same = |it: &Value| ["address", "port", "target"].iter().all(|name| it[name] == connection[name]);
     if let Some(duplicate) = call.items().await?.into_iter().find(is_same) {

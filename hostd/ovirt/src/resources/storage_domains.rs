@@ -19,6 +19,8 @@ use crate::site::decode;
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
+const ISCSI_PORT: u16 = 3260;
+
 const GIB: u64 = 1 << 30;
 /// A host must mount or log in to a new domain first.
 const INITIALIZATION_WAIT: Duration = Duration::from_secs(120);
@@ -144,7 +146,7 @@ pub(super) fn block_storage(storage: &Input, is_iscsi: bool) -> Result<Value> {
     storage.accept_hints(&["override_luns"]);
     for unit in units.iter().flatten().map(|path| storage.part(path)) {
         luns.extend(Some(unit.required("id")?).filter(|lun| !luns.contains(lun)));
-        let port = unit.number("port")?.unwrap_or(3260);
+        let port = unit.number("port")?.unwrap_or(ISCSI_PORT);
         if is_iscsi {
             let address: IpAddr = unit.parsed("address", "an IP address")?.ok_or_else(|| unit.missing("address"))?;
             portals.extend(Some(SocketAddr::new(address, port).to_string()).filter(|it| !portals.contains(it)));
@@ -157,7 +159,9 @@ pub(super) fn block_storage(storage: &Input, is_iscsi: bool) -> Result<Value> {
     }
     let iscsi =
         logins.first().map(|(target, user, _)| json!({"portal": portals.join(","), "target": target, "user": user}));
-    Ok(json!({"place": {"block": {"luns": luns, "iscsi": iscsi}}, "password": logins.first().map(|it| &it.2)}))
+    Ok(
+        json!({"place": {"block": {"luns": luns, "iscsi": iscsi}}, "password": logins.first().map(|(.., password)| password)}),
+    )
 }
 
 async fn add(call: Call) -> Result<String> {

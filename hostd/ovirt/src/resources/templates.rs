@@ -18,6 +18,8 @@ use crate::stored::{self, OWN_PREFIX};
 use crate::wire::{Tree, reference};
 use crate::{Fault, Result};
 
+const NOTE_BYTES_MAX: usize = 256;
+
 /// The settings of the source VM, because `/v1` does not show those of a template.
 const SOURCE: &str = "ovirt/source";
 /// The NICs that replace those of the source VM.
@@ -169,7 +171,8 @@ async fn add(call: Call) -> Result<String> {
         (None, None) => return Err(call.input.missing("name")),
     };
     let cluster = call.referenced("cluster", "clusters").await?.unwrap_or_else(|| source_item["cluster"].clone());
-    let note = call.input.text("description")?.filter(|text| text.len() <= 256 && !text.contains(char::is_control));
+    let note =
+        call.input.text("description")?.filter(|text| text.len() <= NOTE_BYTES_MAX && !text.contains(char::is_control));
     let (seal, source) = (call.input.is_set("?seal")?, Vm::load(&call, source_item.id()).await?);
     let body = json!({"name": name, "from": {"vm": source_item.id()}, "note": note, "storage": storage, "seal": seal});
     let written = call.write("POST", "templates", body).await?;

@@ -11,6 +11,8 @@ use super::route::routes;
 use crate::operations::Requester;
 use crate::operations::backups::files;
 
+const READ_BUFFER_BYTES: usize = 1 << 20;
+
 routes! {
     tag: "backups";
 
@@ -45,6 +47,6 @@ async fn download_file(
     let media_type = if file.is_archive { TAR } else { "application/octet-stream" };
     // A browser must never render a guest's file under the portal's origin.
     let headers = [(CONTENT_TYPE, media_type), (CONTENT_DISPOSITION, "attachment")];
-    let body = Body::from_stream(ReaderStream::with_capacity(file.content, 1 << 20));
+    let body = Body::from_stream(ReaderStream::with_capacity(file.content, READ_BUFFER_BYTES));
     Ok((headers, [(CONTENT_LENGTH, file.bytes)], body).into_response())
 }

@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 
 use super::paging_fields::{Getter, Pageable};
 
+const ID_CHARS_MIN: usize = 32;
+
 pub(super) const PARAMETERS: [&str; 5] = ["limit", "offset", "sort", "filter", "q"];
 const LIMIT_MAX: usize = 1000;
 /// Of sort fields, filter values and search words together. Each is evaluated for every item.
@@ -164,7 +166,8 @@ fn equals(actual: &Value, expected: &str) -> bool {
 }
 
 fn contains_word(value: &Value, word: &str) -> bool {
-    let is_id = |text: &str| text.len() >= 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+    let is_id =
+        |text: &str| text.len() >= ID_CHARS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
     match value {
         Value::String(text) if is_id(text) => word.len() >= ID_PREFIX_MIN && text.starts_with(word),
         Value::String(text) => text.to_lowercase().contains(word),

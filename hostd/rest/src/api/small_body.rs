@@ -8,6 +8,8 @@ use axum::extract::Request;
 use axum::http::{Version, header};
 use futures::StreamExt;
 
+const BUFFERED_CHUNKS_MAX: usize = 64;
+
 /// An anonymous client can occupy this much buffer space anyway.
 const SMALL_BODY_MAX_BYTES: usize = 16 << 10;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,7 +25,7 @@ pub(super) async fn buffer_small_body(request: Request) -> Request {
     let (mut body_stream, mut received) = (body.into_data_stream().fuse(), Vec::new());
     let read_body = async {
         // Limit the number of chunks, because they may be empty.
-        while received.len() < 64
+        while received.len() < BUFFERED_CHUNKS_MAX
             && let Some(chunk) = body_stream.next().await
         {
             received.push(chunk);

@@ -10,6 +10,8 @@ use statemachine::{State, reasons};
 
 use super::{FilteredReader, Writer, security_groups};
 
+const SHOWN_NAME_CHARS_MAX: usize = 64;
+
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<AddressSetView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     Ok(List { applied_seq: fold.head.seq, items: visible(reader, &fold.state, |_| true)? })
@@ -17,8 +19,12 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Add
 
 pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<AddressSetView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let missing =
-        || Problem::new(Code::NotFound, reasons::address_set_unknown(&String::from_iter(name.escape_debug().take(64))));
+    let missing = || {
+        Problem::new(
+            Code::NotFound,
+            reasons::address_set_unknown(&String::from_iter(name.escape_debug().take(SHOWN_NAME_CHARS_MAX))),
+        )
+    };
     let item = visible(reader, &fold.state, |it| it == name)?.pop().ok_or_else(missing)?;
     Ok(Item { applied_seq: fold.head.seq, item })
 }

@@ -22,12 +22,21 @@ use crate::auth::Caller;
 use crate::host::Host;
 use crate::peer::kind;
 
+const HOST_NAME_CHARS_MAX: usize = 58;
+
+const MESSAGE_BYTES_MAX: usize = 2048;
+
 const CREATE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// `own` supplies the data directory, which only a dry run takes from another host than `host`.
 fn definition(local_host: &Host, host: HostId) -> DomainAdd {
     let fold = local_host.member.fold();
-    let name: String = fold.state.hosts.get(&host).map(|host| host.name.chars().take(58).collect()).unwrap_or_default();
+    let name: String = fold
+        .state
+        .hosts
+        .get(&host)
+        .map(|host| host.name.chars().take(HOST_NAME_CHARS_MAX).collect())
+        .unwrap_or_default();
     let path = local_host.storage.config.data_dir.join("storage").display().to_string();
     DomainAdd { name: format!("local-{name}"), place: DomainPlace::Local { host, path }, password: None }
 }
@@ -130,7 +139,7 @@ pub(super) async fn migrate(writer: &Writer, vm: VmId, pinned: Option<HostId>) -
             "cannot create a local storage domain for the VM's disks on host {host}: {error}; on that host, run \
              `quorate storage create NAME --path DIRECTORY`"
         );
-        return Err(Problem::new(Code::StorageFailed, crate::text::one_line(&why, 2048)));
+        return Err(Problem::new(Code::StorageFailed, crate::text::one_line(&why, MESSAGE_BYTES_MAX)));
     }
     // The preflight checks of the second try run on this host's state.
     member.read_linearizable().await?;

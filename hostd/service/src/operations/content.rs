@@ -35,6 +35,9 @@ use crate::member::Member;
 use crate::peer::PeerClients;
 use crate::storage::{run_on_thread, upload as uploads};
 
+const QUEUED_CHUNKS_MAX: usize = 4;
+const ETAG_HEX_DIGITS: usize = 32;
+
 /// How long an upload waits for the SPM to allocate the volume.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -276,7 +279,7 @@ impl Download {
         read: impl FnOnce(&[Layer], &mut dyn FnMut(T) -> storage::Result) -> storage::Result + Send + 'static,
     ) -> Result<impl Stream<Item = io::Result<T>> + Send, Problem> {
         let Download { source: LocalDisk { host, fold, disk }, snapshot, frozen } = self;
-        let (sender, mut receiver) = tokio::sync::mpsc::channel(4);
+        let (sender, mut receiver) = tokio::sync::mpsc::channel(QUEUED_CHUNKS_MAX);
         let runtime = tokio::runtime::Handle::current();
         tokio::spawn(run_on_thread(move || {
             let mut checked_seq = fold.head.seq;
@@ -362,7 +365,7 @@ impl Frozen {
         let chain = top
             .and_then(|top| state.chain(top))
             .ok_or_else(|| rejection(state, disk, "a part of it is not in this site"))?;
-        let etag = format!("\"{}\"", &blake3::hash(&version).to_hex()[..32]);
+        let etag = format!("\"{}\"", &blake3::hash(&version).to_hex()[..ETAG_HEX_DIGITS]);
         Ok(Frozen { bytes: chain[0].1.bytes, chain: chain.into_iter().map(|(id, _)| id).collect(), etag })
     }
 }

@@ -32,6 +32,8 @@ use crate::auth::Right;
 use crate::power::secrets;
 use crate::storage::{REVOCATION_PROPAGATION_TIME, run_on_thread};
 
+const MESSAGE_BYTES_MAX: usize = 2048;
+
 /// Approximate size limit of the imported items in one command.
 const ITEMS_PER_COMMAND_BYTES: usize = 64 << 10;
 /// Storage work often delays the leader too, so a step outlasts an election.
@@ -42,7 +44,8 @@ const ACTIVATION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 pub fn problem(error: storage::Error) -> Problem {
     match error {
         storage::Error::Interrupted => Problem::new(Code::Retry, error.to_string()),
-        error => Problem::new(Code::StorageFailed, crate::text::one_line(&error.to_string(), 2048)).with_reason_code(),
+        error => Problem::new(Code::StorageFailed, crate::text::one_line(&error.to_string(), MESSAGE_BYTES_MAX))
+            .with_reason_code(),
     }
 }
 

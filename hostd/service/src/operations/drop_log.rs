@@ -15,6 +15,11 @@ use super::Requester;
 use crate::auth::Right;
 use crate::work_limit::WorkLimit;
 
+const IPPROTO_ICMP: u8 = 1;
+const IPPROTO_TCP: u8 = 6;
+const IPPROTO_UDP: u8 = 17;
+const IPPROTO_ICMPV6: u8 = 58;
+
 /// Each read lists the log of a whole network.
 static READS: WorkLimit = WorkLimit::new("reads of dropped packets", 1, Duration::from_secs(10));
 const HOST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -63,10 +68,10 @@ pub async fn read(requester: &Requester, name: &str) -> Result<List<DroppedPacke
 fn view(entry: DropLogEntry, now: Timestamp) -> DroppedPackets {
     let DropLogEntry { nic, direction, protocol, source, destination, port, packets, age_seconds } = entry;
     let protocol = match protocol {
-        1 => "icmp".to_owned(),
-        6 => "tcp".to_owned(),
-        17 => "udp".to_owned(),
-        58 => "icmpv6".to_owned(),
+        IPPROTO_ICMP => "icmp".to_owned(),
+        IPPROTO_TCP => "tcp".to_owned(),
+        IPPROTO_UDP => "udp".to_owned(),
+        IPPROTO_ICMPV6 => "icmpv6".to_owned(),
         number => number.to_string(),
     };
     let since = now - SignedDuration::new(age_seconds.into(), now.subsec_nanosecond());

@@ -14,6 +14,10 @@ use crate::member::Member;
 use crate::work_limit::WorkLimit;
 use crate::{alarm_times, alarms, backup_report, protection};
 
+const CACHE_BASE_MS: usize = 2_000;
+const CACHE_MS_PER_HOST: usize = 40;
+const VMS_PER_CACHE_MS: usize = 2;
+
 /// For all hosts together.
 const HOSTS_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_CONCURRENT_HOSTS: usize = 32;
@@ -38,7 +42,9 @@ pub async fn of_this_host(reader: &Reader) -> HostHealth {
 
 /// Grows with the cost of a summary: from 2 s to 32 s for 500 hosts and 20,000 VMs.
 fn cache_lifetime(state: &State) -> Duration {
-    Duration::from_millis((2_000 + 40 * state.hosts.len() + state.vms.len() / 2) as u64)
+    Duration::from_millis(
+        (CACHE_BASE_MS + CACHE_MS_PER_HOST * state.hosts.len() + state.vms.len() / VMS_PER_CACHE_MS) as u64,
+    )
 }
 
 async fn add_hosts(reader: &Reader, health: &mut SiteHealth) {

@@ -18,6 +18,12 @@ use vmm_control::protocol::Call;
 use super::{Requester, guests};
 use crate::reconcile::vmm_client::{VmmClient, raw_stream};
 
+const E_PHOFF: std::ops::Range<usize> = 32..40;
+const E_PHENTSIZE: std::ops::Range<usize> = 54..56;
+const E_PHNUM: std::ops::Range<usize> = 56..58;
+const P_OFFSET: std::ops::Range<usize> = 8..16;
+const P_FILESZ: std::ops::Range<usize> = 32..40;
+
 const CHUNK_BYTES: usize = 256 << 10;
 /// The VMM pauses the guest before it sends the headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -64,7 +70,8 @@ async fn read_headers(source: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<
     let read_le = |bytes: &[u8]| bytes.iter().rfold(0_u64, |value, byte| (value << 8) | u64::from(*byte));
     let mut headers = vec![0; ELF_HEADER_BYTES];
     source.read_exact(&mut headers).await?;
-    let [e_phoff, e_phentsize, e_phnum] = [32..40, 54..56, 56..58].map(|field| read_le(&headers[field]) as usize);
+    let [e_phoff, e_phentsize, e_phnum] =
+        [E_PHOFF, E_PHENTSIZE, E_PHNUM].map(|field| read_le(&headers[field]) as usize);
     if !headers.starts_with(ELF_MAGIC) || e_phoff != ELF_HEADER_BYTES || e_phentsize != PROGRAM_HEADER_BYTES {
         return Err(invalid());
     }
@@ -72,7 +79,7 @@ async fn read_headers(source: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<
     source.read_exact(&mut headers[e_phoff..]).await?;
     let mut size_bytes = headers.len() as u64;
     for header in headers[e_phoff..].chunks(e_phentsize) {
-        let (p_offset, p_filesz) = (read_le(&header[8..16]), read_le(&header[32..40]));
+        let (p_offset, p_filesz) = (read_le(&header[P_OFFSET]), read_le(&header[P_FILESZ]));
         size_bytes = size_bytes.max(p_offset.checked_add(p_filesz).ok_or_else(invalid)?);
     }
     Ok((headers, size_bytes))
@@ -90,8 +97,8 @@ mod tests {
         file[..6].copy_from_slice(ELF_MAGIC);
         (file[32], file[54], file[56]) = (64, 56, 2);
         for (header, (offset, size)) in file[64..].chunks_mut(56).zip(segments) {
-            header[8..16].copy_from_slice(&offset.to_le_bytes());
-            header[32..40].copy_from_slice(&size.to_le_bytes());
+            header[P_OFFSET].copy_from_slice(&offset.to_le_bytes());
+            header[P_FILESZ].copy_from_slice(&size.to_le_bytes());
         }
         file.resize(5000, 7);
         file

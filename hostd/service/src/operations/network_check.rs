@@ -62,7 +62,11 @@ fn summarize(
     encrypted: Option<bool>,
 ) -> (usize, Option<String>) {
     let guest_paths = |host: &str| {
-        measurements.get(host).into_iter().flat_map(|it| &it.1).filter(|it| it.path == NetworkPath::Guests)
+        measurements
+            .get(host)
+            .into_iter()
+            .flat_map(|(_, path_results)| path_results)
+            .filter(|it| it.path == NetworkPath::Guests)
     };
     let has_failed = |result: &&PathResult| result.status == PathStatus::Failed;
     let is_cut_off = |host: &str| guest_paths(host).all(|result| has_failed(&result));
@@ -75,7 +79,9 @@ fn summarize(
     // The bridge is the cause of the other failures.
     failures.sort_by_key(|failure| failure.path != NetworkPath::Lan);
     let is_subject_port = |result: &&PathResult| result.forwarded_port().is_some_and(|(_, host)| host == subject_host);
-    failures.extend(measurements.values().flat_map(|it| &it.1).filter(has_failed).filter(is_subject_port));
+    failures.extend(
+        measurements.values().flat_map(|(_, path_results)| path_results).filter(has_failed).filter(is_subject_port),
+    );
 
     let sampled: BTreeSet<&str> = guest_paths(subject_host).map(|result| result.target.as_str()).collect();
     let reported_unreachable = encrypted.into_iter().flat_map(|encrypted| state.unreachable_peers(*id, encrypted));

@@ -20,6 +20,8 @@ use super::project_access::{self, OwnerFilter};
 use super::{FilteredReader, Reader, Writer, layer2_overlays, physical_networks};
 use crate::auth::Right;
 
+const SHOWN_NAME_BYTES_MAX: usize = 64;
+
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let (state, filter) = (&fold.state, OwnerFilter::of(reader.caller, reader.project, &fold.state));
@@ -158,7 +160,8 @@ pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteRespons
 pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let options = patch.options();
-    let not_found = || Rejection::NotFound { noun: EntityKind::Network, name: crate::text::one_line(name, 64) };
+    let not_found =
+        || Rejection::NotFound { noun: EntityKind::Network, name: crate::text::one_line(name, SHOWN_NAME_BYTES_MAX) };
     let find = |state: &State| {
         state.has_network(name).then(|| state.physical_networks.get(name).cloned()).ok_or_else(not_found)
     };
@@ -240,6 +243,6 @@ async fn run_overlay_check<T: Send + 'static>(
 ) -> Result<T, Problem> {
     let result =
         tokio::task::spawn_blocking(work).await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-    let name = crate::text::one_line(name, 64);
+    let name = crate::text::one_line(name, SHOWN_NAME_BYTES_MAX);
     Ok(result.map_err(|error| Rejection::NetworkState { name, why: format!("this host cannot run it: {error}") })?)
 }

@@ -30,6 +30,8 @@ use super::host_devices::usable_mappings;
 use super::project_access::{require, require_or_membership};
 use crate::auth::Right;
 
+const SECTOR_BYTES: u64 = 512;
+
 /// Bounds the CPU time and memory that conversions take from the host.
 static CONVERSION_SLOTS: Semaphore = Semaphore::const_new(2);
 
@@ -120,7 +122,7 @@ fn describe(image: &Image) -> ImportImage {
     match image.location.clone() {
         Location::File { name, gzip, chunked } => ImportImage { file: Some(name), gzip, chunked, ..base },
         Location::Path(path) => ImportImage { file: Some(path), ..base },
-        Location::Empty { bytes } => ImportImage { empty_bytes: Some(bytes.next_multiple_of(512)), ..base },
+        Location::Empty { bytes } => ImportImage { empty_bytes: Some(bytes.next_multiple_of(SECTOR_BYTES)), ..base },
         _ => base,
     }
 }

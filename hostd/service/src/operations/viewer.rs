@@ -13,6 +13,17 @@ const MAX_ENCODINGS: usize = 1024;
 const MAX_CUT_TEXT_BYTES: u32 = 257 << 10;
 /// An update request for the whole framebuffer, whatever its size.
 const FULL_UPDATE: [u8; 10] = [UPDATE_REQUEST, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
+const SET_PIXEL_FORMAT_BYTES: usize = 20;
+const SET_ENCODINGS_HEADER_BYTES: usize = 4;
+const ENCODING_BYTES: usize = 4;
+const UPDATE_REQUEST_BYTES: usize = 10;
+const CUT_TEXT_HEADER_BYTES: usize = 8;
+const KEY_EVENT_BYTES: usize = 8;
+const POINTER_EVENT_BYTES: usize = 6;
+const DESKTOP_SIZE_HEADER_BYTES: usize = 8;
+const SCREEN_BYTES: usize = 16;
+const SCREEN_COUNT_OFFSET: usize = 6;
+const QEMU_KEY_EVENT_BYTES: usize = 12;
 
 const SET_PIXEL_FORMAT: u8 = 0;
 const SET_ENCODINGS: u8 = 2;
@@ -98,16 +109,20 @@ impl Viewer {
 /// VMM.
 fn message_bytes(prefix: &[u8]) -> Option<usize> {
     let byte = |at: usize| usize::from(prefix.get(at).copied().unwrap_or(0));
+    let encoding_count = byte(2) << 8 | byte(3);
     Some(match prefix[0] {
-        SET_PIXEL_FORMAT => 20,
-        SET_ENCODINGS if byte(2) << 8 | byte(3) > MAX_ENCODINGS => return None,
-        SET_ENCODINGS => 4 + 4 * (byte(2) << 8 | byte(3)),
-        UPDATE_REQUEST => 10,
-        CUT_TEXT if cut_text_bytes(prefix) <= MAX_CUT_TEXT_BYTES => 8 + cut_text_bytes(prefix) as usize,
-        KEY | CUT_TEXT => 8,
-        POINTER => 6,
-        SET_DESKTOP_SIZE => 8 + 16 * byte(6),
-        QEMU => 12,
+        SET_PIXEL_FORMAT => SET_PIXEL_FORMAT_BYTES,
+        SET_ENCODINGS if encoding_count > MAX_ENCODINGS => return None,
+        SET_ENCODINGS => SET_ENCODINGS_HEADER_BYTES + ENCODING_BYTES * encoding_count,
+        UPDATE_REQUEST => UPDATE_REQUEST_BYTES,
+        CUT_TEXT if cut_text_bytes(prefix) <= MAX_CUT_TEXT_BYTES => {
+            CUT_TEXT_HEADER_BYTES + cut_text_bytes(prefix) as usize
+        }
+        CUT_TEXT => CUT_TEXT_HEADER_BYTES,
+        KEY => KEY_EVENT_BYTES,
+        POINTER => POINTER_EVENT_BYTES,
+        SET_DESKTOP_SIZE => DESKTOP_SIZE_HEADER_BYTES + SCREEN_BYTES * byte(SCREEN_COUNT_OFFSET),
+        QEMU => QEMU_KEY_EVENT_BYTES,
         _ => return None,
     })
 }

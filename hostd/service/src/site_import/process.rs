@@ -18,6 +18,7 @@ use super::arguments::Invocation;
 /// The time to finalize the backups and transfers on the source.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(120);
 const STDERR_MAX_BYTES: usize = 8 << 10;
+const IMPORTER_OOM_SCORE_ADJ: &str = "500";
 
 /// Gets SIGTERM when hostd exits, because a killed importer would leave disks locked on the source.
 struct Importer(Child);
@@ -69,7 +70,7 @@ async fn supervise(
     let mut importer = Importer(command.spawn().map_err(cannot_start)?);
     if let Some(id) = importer.0.id() {
         // The child inherits hostd's protection from the OOM killer, which would then prefer guests.
-        let _ = std::fs::write(format!("/proc/{id}/oom_score_adj"), "500");
+        let _ = std::fs::write(format!("/proc/{id}/oom_score_adj"), IMPORTER_OOM_SCORE_ADJ);
     }
     let (Some(stdout), Some(stderr)) = (importer.0.stdout.take(), importer.0.stderr.take()) else {
         return Err("the importer has no output".to_owned());

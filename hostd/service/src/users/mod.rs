@@ -49,6 +49,7 @@ use crate::work_limit::WorkLimit;
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Additional time for the round trip to the leader.
 const FORWARD_MARGIN: Duration = Duration::from_secs(2);
+const MESSAGE_MAX_BYTES: usize = 1024;
 /// Limits concurrent requests, because anonymous clients trigger them and heartbeats share their connection.
 static REQUEST_SLOTS: WorkLimit = WorkLimit::new("sign-ins", 16, Duration::ZERO);
 
@@ -252,7 +253,7 @@ async fn serve_test_user(member: &Member, name: &str, user: String) -> Result<Di
     let search = async move { ldap::find_user(&directory, &filters, &tls, secret.as_ref(), &user, now_ms).await };
     let Some(lookup) = with_timeout(name, search.map_err(Denial::Failed)).await? else {
         let next_step = "check the name, and the directory's --base-dn, --user-attribute and --bind-dn";
-        return Err(Problem::new(Code::NotFound, shortened(&not_found_message, 1024)).action(next_step));
+        return Err(Problem::new(Code::NotFound, shortened(&not_found_message, MESSAGE_MAX_BYTES)).action(next_step));
     };
     report::of_user(&member.fold().state, name, lookup).map_err(|why| failure(name, &why))
 }
@@ -277,7 +278,8 @@ async fn with_timeout<T: Send + 'static>(
 }
 
 fn failure(directory: &str, why: &str) -> Problem {
-    let problem = Problem::new(Code::DirectoryFailed, shortened(&format!("directory {directory}: {why}"), 1024));
+    let problem =
+        Problem::new(Code::DirectoryFailed, shortened(&format!("directory {directory}: {why}"), MESSAGE_MAX_BYTES));
     // The errors of the TLS library arrive as text.
     if why.contains("certificate") { problem.about("CA certificate") } else { problem.with_reason_code() }
 }

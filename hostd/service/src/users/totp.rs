@@ -35,13 +35,15 @@ const RECOVERY_CODE_BYTES: usize = 10;
 /// Stored hashes depend on this string.
 const RECOVERY_CODE_CONTEXT: &str = "quorate recovery code";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+const TRUNCATION_OFFSET_MASK: u8 = 0xf;
+const TRUNCATED_VALUE_MASK: u32 = 0x7fff_ffff;
 
 /// HOTP (RFC 4226, 5.3) of a time step.
 fn code_at(secret: &[u8], step: u64) -> u32 {
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret), &step.to_be_bytes());
     let tag = tag.as_ref();
-    let offset = usize::from(tag[tag.len() - 1] & 0xf);
-    (u32::from_be_bytes([tag[offset], tag[offset + 1], tag[offset + 2], tag[offset + 3]]) & 0x7fff_ffff)
+    let offset = usize::from(tag[tag.len() - 1] & TRUNCATION_OFFSET_MASK);
+    (u32::from_be_bytes([tag[offset], tag[offset + 1], tag[offset + 2], tag[offset + 3]]) & TRUNCATED_VALUE_MASK)
         % 10_u32.pow(DIGITS as u32)
 }
 

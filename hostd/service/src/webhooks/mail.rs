@@ -15,6 +15,9 @@ use super::receiver::{credentials, options};
 
 const SMTP_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RECIPIENTS: usize = 50;
+const SMTPS_PORT: u16 = 465;
+const SUBMISSION_PORT: u16 = 587;
+const SMTP_PORT: u16 = 25;
 
 #[derive(Debug, Clone)]
 pub struct Mail {
@@ -107,9 +110,9 @@ impl Server {
         let tls = TlsParameters::builder(self.host.clone()).dangerous_accept_invalid_certs(!must_verify);
         let tls = tls.build_rustls().map_err(|error| error.to_string())?;
         let (tls, port) = match (self.is_tls, must_verify) {
-            (true, _) => (Tls::Wrapper(tls), 465),
-            (_, true) => (Tls::Required(tls), 587),
-            _ => (Tls::Opportunistic(tls), 25),
+            (true, _) => (Tls::Wrapper(tls), SMTPS_PORT),
+            (_, true) => (Tls::Required(tls), SUBMISSION_PORT),
+            _ => (Tls::Opportunistic(tls), SMTP_PORT),
         };
         let local_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let mut transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&self.host)

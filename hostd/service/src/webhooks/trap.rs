@@ -29,6 +29,28 @@ const TRAP_OID: &[u64] = &[1, 3, 6, 1, 6, 3, 1, 1, 4, 1, 0];
 const AUDIT_TRAP_OID: &[u64] = &[1, 3, 6, 1, 4, 1, 2312, 13, 1, 0, 1];
 const OBJECTS_OID: &[u64] = &[1, 3, 6, 1, 4, 1, 2312, 13, 1, 2, 1];
 const USER_SECURITY_MODEL: u8 = 3;
+const SNMP_V2C: i64 = 1;
+const SNMP_V3: i64 = 3;
+const TRAP_PDU_TAG: u64 = 7;
+const TIME_TICKS_TAG: u64 = 3;
+const TICKS_PER_SECOND: u64 = 100;
+const MAX_MESSAGE_BYTES: i64 = 65507;
+const AUTH_FLAG: u8 = 1;
+const PRIVACY_FLAG: u8 = 2;
+const MIN_PASSWORD_BYTES: usize = 8;
+const EXPANDED_PASSWORD_BYTES: usize = 1 << 20;
+const AES_KEY_BYTES: usize = 16;
+const ENGINE_ID_PREFIX: &[u8] = &[0x80, 0, 0, 0, 5];
+const AUDIT_ID: u64 = 1;
+const AUDIT_NAME: u64 = 2;
+const AUDIT_TYPE: u64 = 3;
+const AUDIT_SEVERITY: u64 = 4;
+const AUDIT_MESSAGE: u64 = 5;
+const AUDIT_STATUS: u64 = 6;
+const AUDIT_DATE_TIME: u64 = 7;
+const AUDIT_USER_NAME: u64 = 100;
+const AUDIT_VM_NAME: u64 = 102;
+const AUDIT_HOST_NAME: u64 = 104;
 
 #[derive(Clone)]
 pub struct Manager {
@@ -78,7 +100,9 @@ impl Manager {
         let version = match password {
             Some(password) => {
                 // Receivers require this length (RFC 3414).
-                if password.len() < 8 || privacy.as_ref().is_some_and(|privacy| privacy.len() < 8) {
+                if password.len() < MIN_PASSWORD_BYTES
+                    || privacy.as_ref().is_some_and(|privacy| privacy.len() < MIN_PASSWORD_BYTES)
+                {
                     return Err("an SNMP version 3 password must have at least 8 characters".to_owned());
                 }
                 Version::User { name, auth, password, privacy }
@@ -110,26 +134,26 @@ fn variables(notification: &Notification<'_>) -> Vec<(Vec<u64>, Value)> {
     let text = |text: &str| Value::Text(text.chars().take(TEXT_MAX).collect());
     let at = event.at.strftime("%Y-%m-%dT%H:%MZ").to_string();
     let mut objects = vec![
-        (1, text(&format!("{}.{}", event.seq, event.position))),
-        (2, text(&event.kind)),
+        (AUDIT_ID, text(&format!("{}.{}", event.seq, event.position))),
+        (AUDIT_NAME, text(&event.kind)),
         // oVirt's number for the event type. It has none for these events.
-        (3, Value::Number(0)),
-        (4, Value::Number(notification.severity() as i64)),
-        (5, text(&notification.sentence)),
-        (6, Value::Number(0)),
-        (7, text(&at)),
-        (100, text(&event.actor)),
+        (AUDIT_TYPE, Value::Number(0)),
+        (AUDIT_SEVERITY, Value::Number(notification.severity() as i64)),
+        (AUDIT_MESSAGE, text(&notification.sentence)),
+        (AUDIT_STATUS, Value::Number(0)),
+        (AUDIT_DATE_TIME, text(&at)),
+        (AUDIT_USER_NAME, text(&event.actor)),
     ];
     for entity in &notification.about {
         let number = match entity.noun.as_str() {
-            "vm" => 102,
-            "host" => 104,
+            "vm" => AUDIT_VM_NAME,
+            "host" => AUDIT_HOST_NAME,
             _ => continue,
         };
         objects.extend([(number, text(&entity.name)), (number + 1, text(&entity.id))]);
     }
     let standard_variables = [
-        (SYS_UP_TIME_OID.to_vec(), Value::Ticks((notification.unix_s * 100) & u64::from(u32::MAX))),
+        (SYS_UP_TIME_OID.to_vec(), Value::Ticks((notification.unix_s * TICKS_PER_SECOND) & u64::from(u32::MAX))),
         (TRAP_OID.to_vec(), Value::Id(AUDIT_TRAP_OID)),
     ];
     standard_variables
@@ -144,7 +168,7 @@ fn number(notification: &Notification<'_>) -> i64 {
 }
 
 fn trap(writer: DERWriter<'_>, notification: &Notification<'_>) {
-    writer.write_tagged_implicit(Tag::context(7), |writer| {
+    writer.write_tagged_implicit(Tag::context(TRAP_PDU_TAG), |writer| {
         writer.write_sequence(|writer| {
             writer.next().write_i64(number(notification));
             writer.next().write_i64(0);
@@ -156,7 +180,9 @@ fn trap(writer: DERWriter<'_>, notification: &Notification<'_>) {
                         let writer = writer.next();
                         match value {
                             Value::Ticks(ticks) => {
-                                writer.write_tagged_implicit(Tag::application(3), |writer| writer.write_u64(ticks));
+                                writer.write_tagged_implicit(Tag::application(TIME_TICKS_TAG), |writer| {
+                                    writer.write_u64(ticks)
+                                });
                             }
                             Value::Id(id) => writer.write_oid(&ObjectIdentifier::from_slice(id)),
                             Value::Number(number) => writer.write_i64(number),
@@ -174,7 +200,7 @@ impl Version {
         match self {
             Version::Community(community) => yasna::construct_der(|writer| {
                 writer.write_sequence(|writer| {
-                    writer.next().write_i64(1);
+                    writer.next().write_i64(SNMP_V2C);
                     writer.next().write_bytes(community.as_bytes());
                     trap(writer.next(), notification);
                 });
@@ -216,7 +242,7 @@ impl Auth {
 
     /// The localized key: the hash of the password repeated to 1 MiB, hashed again with the engine id.
     fn key(self, password: &str, engine: &[u8]) -> Vec<u8> {
-        let expanded_password: Vec<u8> = password.bytes().cycle().take(1 << 20).collect();
+        let expanded_password: Vec<u8> = password.bytes().cycle().take(EXPANDED_PASSWORD_BYTES).collect();
         let master_key = digest::digest(self.hash(), &expanded_password);
         digest::digest(self.hash(), &[master_key.as_ref(), engine, master_key.as_ref()].concat()).as_ref().to_vec()
     }
@@ -238,14 +264,14 @@ enum Body {
 impl Engine {
     fn of(site: SiteId, unix_s: u64) -> Engine {
         // The engine id format for administratively assigned octets.
-        let id = [&[0x80, 0, 0, 0, 5][..], site.0.as_bytes()].concat();
+        let id = [ENGINE_ID_PREFIX, site.0.as_bytes()].concat();
         Engine { id, boots: 1 + (unix_s >> 31) as u32, time: (unix_s & 0x7fff_ffff) as u32 }
     }
 
     fn message(&self, notification: &Notification<'_>, user: &str, body: &Body, mac: &[u8]) -> Vec<u8> {
         let (flags, salt) = match body {
-            Body::Plain(_) => (1, &[][..]),
-            Body::Encrypted { salt, .. } => (3, &salt[..]),
+            Body::Plain(_) => (AUTH_FLAG, &[][..]),
+            Body::Encrypted { salt, .. } => (AUTH_FLAG | PRIVACY_FLAG, &salt[..]),
         };
         let security = yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
@@ -259,10 +285,10 @@ impl Engine {
         });
         yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
-                writer.next().write_i64(3);
+                writer.next().write_i64(SNMP_V3);
                 writer.next().write_sequence(|writer| {
                     writer.next().write_i64(number(notification));
-                    writer.next().write_i64(65507);
+                    writer.next().write_i64(MAX_MESSAGE_BYTES);
                     writer.next().write_bytes(&[flags]);
                     writer.next().write_u8(USER_SECURITY_MODEL);
                 });
@@ -288,7 +314,7 @@ impl Body {
         let Some(privacy) = privacy else { return Body::Plain(text) };
         let salt: [u8; 8] = rand::random();
         let iv = [&engine.boots.to_be_bytes()[..], &engine.time.to_be_bytes(), &salt].concat();
-        let key = &auth.key(privacy, &engine.id)[..16];
+        let key = &auth.key(privacy, &engine.id)[..AES_KEY_BYTES];
         match cfb_mode::Encryptor::<Aes128>::new_from_slices(key, &iv) {
             Ok(cipher) => cipher.encrypt(&mut text),
             Err(_) => unreachable!("both have 16 bytes"),

@@ -15,6 +15,7 @@ use crate::{Error, PathContext, Result};
 const CEPH: Program = Program { name: "ceph", package: distro::Package::Ceph };
 const RADOS: Program = Program { name: "rados", package: distro::Package::Ceph };
 pub(super) const RBD: Program = Program { name: "rbd", package: distro::Package::Ceph };
+const KEY_LENGTHS: std::ops::RangeInclusive<usize> = 40..=256;
 
 /// By default, the programs wait five minutes for a monitor and forever for an OSD.
 const TIMEOUT_ARGUMENTS: [&str; 6] =
@@ -33,7 +34,7 @@ const EMPTY_NAMESPACE: &str = "quorate-barrier";
 /// Rejects anything but a bare key, such as the first line of a keyring. The error never contains the text.
 pub fn check_key(key: &str) -> Result {
     let is_base64 = key.trim_end_matches('=').bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
-    match is_base64 && (40..=256).contains(&key.len()) && key.len().is_multiple_of(4) {
+    match is_base64 && KEY_LENGTHS.contains(&key.len()) && key.len().is_multiple_of(4) {
         true => Ok(()),
         false => reject("the Ceph key is invalid; pass only what `ceph auth get-key` prints, not a keyring"),
     }

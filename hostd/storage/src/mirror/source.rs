@@ -17,6 +17,7 @@ use crate::{PathContext, Result};
 
 /// The unit in which holes and zeros are detected.
 const CHUNK_BYTES: u64 = 64 << 10;
+const STAT_BLOCK_BYTES: u64 = 512;
 static ZEROS: [u8; CHUNK_BYTES as usize] = [0; CHUNK_BYTES as usize];
 /// A round of this size counts as short even on a busy host.
 const SHORT_ROUND_BYTES: u64 = 16 * MIB;
@@ -77,7 +78,7 @@ fn send_rounds(
 ) -> Result {
     let mut allocated_bytes = 0;
     for file in files {
-        allocated_bytes += file.path.metadata().at("find", &file.path)?.blocks() * 512;
+        allocated_bytes += file.path.metadata().at("find", &file.path)?.blocks() * STAT_BLOCK_BYTES;
         if let Changes::Logged(disk) = &file.changes {
             guest.start_log(disk)?;
         }
@@ -174,10 +175,13 @@ impl<S: Read + Write> Round<'_, S> {
     fn send_piece(&mut self, file: usize, start: u64, piece: &[u8]) -> Result {
         let chunks = piece.chunks(ZEROS.len()).map(|chunk| (chunk.len(), *chunk == ZEROS[..chunk.len()]));
         let mut sent_bytes = 0;
-        for run in chunks.collect::<Vec<_>>().chunk_by(|a, b| a.1 == b.1) {
+        for run in
+            chunks.collect::<Vec<_>>().chunk_by(|(_, left_is_zero), (_, right_is_zero)| left_is_zero == right_is_zero)
+        {
             let bytes = &piece[sent_bytes..sent_bytes + run.iter().map(|(len, _)| len).sum::<usize>()];
             let (offset, len) = (start + sent_bytes as u64, bytes.len() as u64);
-            if run[0].1 {
+            let (_, is_zero) = run[0];
+            if is_zero {
                 Frame::Zero { file, offset, len }.write(self.stream, &[])?;
             } else {
                 Frame::Data { file, offset, len }.write(self.stream, bytes)?;

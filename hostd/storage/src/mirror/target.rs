@@ -14,6 +14,8 @@ use crate::{PathContext, Result, store};
 
 /// Bounds the dirty page cache, and with it the time that the source waits for a sync.
 const SYNC_INTERVAL_BYTES: u64 = 128 * MIB;
+const BACKING_FILE_OFFSET_FIELD: usize = 8;
+const BACKING_FILE_SIZE_FIELD: usize = 16;
 
 pub struct TargetFile {
     /// It is created, and must not exist.
@@ -152,8 +154,13 @@ impl<'a> Copy<'a> {
 pub(super) fn rename_backing_file(header: &mut [u8], parent: VolumeCopy) -> Result {
     let (old, new) = (parent.from.to_string(), parent.to.to_string());
     let name_range = || {
-        let offset = usize::try_from(u64::from_be_bytes(*header.get(8..)?.first_chunk()?)).ok()?;
-        Some(offset..offset.checked_add(u32::from_be_bytes(*header.get(16..)?.first_chunk()?) as usize)?)
+        let offset =
+            usize::try_from(u64::from_be_bytes(*header.get(BACKING_FILE_OFFSET_FIELD..)?.first_chunk()?)).ok()?;
+        Some(
+            offset
+                ..offset
+                    .checked_add(u32::from_be_bytes(*header.get(BACKING_FILE_SIZE_FIELD..)?.first_chunk()?) as usize)?,
+        )
     };
     match name_range().and_then(|name_range| header.get_mut(name_range)).filter(|name| **name == *old.as_bytes()) {
         Some(name) => name.copy_from_slice(new.as_bytes()),

@@ -17,6 +17,9 @@ use super::layout::{Domain, Location, Volume};
 use super::ovf::{self, Machine};
 
 const OVF_STORE_BYTES_MAX: u64 = 256 << 20;
+const SECTOR_BYTES: u64 = 512;
+const ALIAS_IS_HEX_ENCODED: u64 = 1;
+const SNAPSHOT_NOTE_MAX_CHARS: usize = 64;
 
 pub(super) fn describe(domain: &Domain, site: &State) -> (Description, Vec<String>) {
     let mut notes = Vec::new();
@@ -186,7 +189,7 @@ fn alias(description_json: &Value) -> Option<String> {
     let utf16_unit =
         |digits: &[u8]| Some(u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?.swap_bytes());
     let decoded = || String::from_utf16(&text.as_bytes().chunks(4).map(utf16_unit).collect::<Option<Vec<_>>>()?).ok();
-    Some(decoded().filter(|_| flags & 1 == 1).unwrap_or_else(|| text.to_owned()))
+    Some(decoded().filter(|_| flags & ALIAS_IS_HEX_ENCODED != 0).unwrap_or_else(|| text.to_owned()))
 }
 
 impl Domain {
@@ -195,7 +198,9 @@ impl Domain {
         let name = match volume.stored.allocation {
             Allocation::Thin => self.header(volume).map(|header| header.backing_name),
             // Read only to find a volume that is missing.
-            Allocation::Sparse | Allocation::Preallocated => self.bytes(&volume.location, 0, 512).map(|_| None),
+            Allocation::Sparse | Allocation::Preallocated => {
+                self.bytes(&volume.location, 0, SECTOR_BYTES).map(|_| None)
+            }
         };
         name.map_err(|why| why.to_string())
     }
@@ -232,7 +237,7 @@ fn definitions(machine: Machine) -> Vec<DomainRecord> {
     }
     let snapshots = snapshots.into_iter().filter(|source| !source.volumes.is_empty()).map(|source| {
         let snapshot = Snapshot {
-            note: source.text.chars().filter(|ch| !ch.is_control()).take(64).collect(),
+            note: source.text.chars().filter(|ch| !ch.is_control()).take(SNAPSHOT_NOTE_MAX_CHARS).collect(),
             // Scripts rely on the names that earlier releases gave to imported snapshots.
             name: source.text.replace(statemachine::names::SNAPSHOT_PUNCTUATION, "-"),
             kind: SnapshotKind::Manual,

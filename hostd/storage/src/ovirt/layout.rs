@@ -24,6 +24,13 @@ pub(super) const POOL_UUID_KEY: &str = "POOL_UUID";
 /// A host renews its lease every 20 seconds.
 const LEASE_WATCH_SECONDS: u32 = 60;
 const LEASE_MAGIC: [u8; 4] = 0x1221_2010_u32.to_le_bytes();
+const SECTOR_BYTES: u64 = 512;
+const HEADER_READ_BYTES: u64 = 64 << 10;
+const METADATA_FILE_BYTES_MAX: usize = 64 << 10;
+const IMAGE_BYTES_MAX: u64 = 1 << 56;
+const V5_METADATA_SLOT_BYTES: u64 = 8192;
+const LEASE_TIMESTAMP_FIELD: std::ops::Range<usize> = 152..160;
+const LOCKSPACE_BYTES_MAX: u64 = 8 * MIB;
 
 pub(super) type Keys = BTreeMap<String, String>;
 
@@ -80,7 +87,7 @@ impl Volume {
     /// The virtual size according to the metadata, which vdsm itself does not trust (`updateInvalidatedSize`).
     pub(super) fn declared_bytes(keys: &Keys) -> u64 {
         let number = |key: &str| keys.get(key)?.parse::<u64>().ok();
-        number("CAP").or_else(|| number("SIZE")?.checked_mul(512)).unwrap_or(0)
+        number("CAP").or_else(|| number("SIZE")?.checked_mul(SECTOR_BYTES)).unwrap_or(0)
     }
 
     fn of(domain: DomainId, keys: Keys, location: Location) -> Option<Volume> {
@@ -136,15 +143,15 @@ impl Domain {
     pub(super) fn image_bytes(&self, volume: &Volume) -> Option<u64> {
         match (volume.stored.allocation, &volume.location) {
             (Allocation::Thin, _) => self.header(volume).ok().map(|header| header.size),
-            (_, Location::File(path)) => Some(path.symlink_metadata().ok()?.len().next_multiple_of(512)),
+            (_, Location::File(path)) => Some(path.symlink_metadata().ok()?.len().next_multiple_of(SECTOR_BYTES)),
             (_, Location::Extents(_)) => None,
         }
     }
 
     /// Parses the header of a qcow2 volume.
     pub(super) fn header(&self, volume: &Volume) -> Result<header::Header> {
-        let start = self.bytes(&volume.location, 0, 64 << 10)?;
-        header::parse(Path::new("a layer"), &start, 1 << 56).map_err(|why| Error::Refused(why.to_string()))
+        let start = self.bytes(&volume.location, 0, HEADER_READ_BYTES)?;
+        header::parse(Path::new("a layer"), &start, IMAGE_BYTES_MAX).map_err(|why| Error::Refused(why.to_string()))
     }
 
     fn of_files(medium: &Medium, directory: &Path) -> Result<Domain> {
@@ -161,7 +168,9 @@ impl Domain {
         };
         let root = directory.join(id.to_string());
         let keys_of = |path: PathBuf| {
-            Ok::<_, Error>(keys(&DirectFile::open(&store::require_regular_file(path)?, false)?.read(0, 64 << 10)?))
+            Ok::<_, Error>(keys(
+                &DirectFile::open(&store::require_regular_file(path)?, false)?.read(0, METADATA_FILE_BYTES_MAX)?,
+            ))
         };
         let mut volumes = BTreeMap::new();
         for disk in store::list(&root.join("images"))?.iter().filter(|name| name.parse::<uuid::Uuid>().is_ok()) {
@@ -216,7 +225,11 @@ impl Domain {
                 .iter()
                 .any(|tag| tag == "OVIRT_VOL_INITIALIZING" || tag.starts_with("IU__remove_me"));
             let (Ok(volume), Some(slot), false) = (name.parse::<VolumeId>(), slot, is_incomplete) else { continue };
-            let lines = domain.bytes(&metadata, if is_version_5 { MIB + slot * 8192 } else { slot * 512 }, 512)?;
+            let lines = domain.bytes(
+                &metadata,
+                if is_version_5 { MIB + slot * V5_METADATA_SLOT_BYTES } else { slot * SECTOR_BYTES },
+                SECTOR_BYTES,
+            )?;
             domain.volumes.extend(
                 Volume::of(id, keys(&lines), Location::Extents(logical_volume.extents.clone())).map(|it| (volume, it)),
             );
@@ -261,9 +274,12 @@ impl Domain {
     /// Fails if an oVirt host still renews its sanlock lease. Takes a minute if a lease exists but is not renewed.
     pub fn check_no_live_lease(&self) -> Result {
         let read_lease_timestamps = || -> Result<Vec<Vec<u8>>> {
-            let ids = self.bytes(&self.ids, 0, 8 * MIB)?;
+            let ids = self.bytes(&self.ids, 0, LOCKSPACE_BYTES_MAX)?;
             let leases = ids.as_chunks::<512>().0.iter().filter(|sector| sector.starts_with(&LEASE_MAGIC));
-            Ok(leases.map(|sector| sector[152..160].to_vec()).filter(|timestamp| *timestamp != [0; 8]).collect())
+            Ok(leases
+                .map(|sector| sector[LEASE_TIMESTAMP_FIELD].to_vec())
+                .filter(|timestamp| *timestamp != [0; 8])
+                .collect())
         };
         let initial_timestamps = read_lease_timestamps()?;
         for _ in (0..LEASE_WATCH_SECONDS).filter(|_| !initial_timestamps.is_empty()) {

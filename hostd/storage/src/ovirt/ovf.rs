@@ -11,6 +11,8 @@ use statemachine::storage::{DiskId, SnapshotId, VolumeId};
 use uuid::Uuid;
 use vmdef::{Converted, Options, OvirtSnapshot, OvirtStorage, Selection, SiteNetwork, SourceVm};
 
+const NIC_ID_MAX_BYTES: usize = 15;
+
 pub(super) struct Machine {
     pub(super) id: Uuid,
     pub(super) name: String,
@@ -94,7 +96,7 @@ fn spec(id: Uuid, mut source: SourceVm, site: &State) -> Result<(VmSpec, Vec<Str
         stored.is_some()
     });
     for (number, nic) in (1..).zip(&mut source.nics) {
-        let is_valid = names::device(&nic.alias).is_ok() && nic.alias.len() <= 15;
+        let is_valid = names::device(&nic.alias).is_ok() && nic.alias.len() <= NIC_ID_MAX_BYTES;
         nic.id = if is_valid { nic.alias.clone() } else { format!("card{number}") };
     }
     // The VM keeps its ID, which is the default UUID.

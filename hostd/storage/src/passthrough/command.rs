@@ -12,6 +12,20 @@ const READ_FULL_STATUS: u8 = 3;
 const INQUIRY: u8 = 0x12;
 /// Specify Initiator Ports, which would register other hosts.
 const SPEC_I_PT: u8 = 0x08;
+const FIXED_FORMAT_SENSE: u8 = 0x70;
+const ADDITIONAL_SENSE_BYTES: u8 = 10;
+const LUN_COMMUNICATION_FAILURE: u8 = 0x08;
+const SERVICE_ACTION_MASK: u8 = 0x1f;
+const VPD_UNIT_SERIAL_NUMBER: u8 = 0x80;
+const VPD_DEVICE_IDENTIFICATION: u8 = 0x83;
+const INQUIRY_LENGTH_OFFSET: usize = 3;
+const RESERVE_IN_LENGTH_OFFSET: usize = 7;
+const PARAMETER_FLAGS_OFFSET: usize = 20;
+const PARAMETER_LIST_LENGTH_FIELD: std::ops::Range<usize> = 5..9;
+const STANDARD_INQUIRY_NORMACA: (usize, u8) = (3, 0x20);
+const STANDARD_INQUIRY_ARRAY_FEATURES: (usize, u8) = (5, 0xff);
+const STANDARD_INQUIRY_ENCSERV_MULTIP: (usize, u8) = (6, 0x50);
+const CAPABILITIES_SIP_C_CRH: (usize, u8) = (2, 0x18);
 
 /// Additional sense codes of ILLEGAL REQUEST.
 const PARAMETER_LIST_LENGTH_ERROR: u8 = 0x1a;
@@ -60,13 +74,13 @@ pub(super) struct ReserveOut {
 }
 
 fn check_condition(key: u8, code: u8) -> Response {
-    let sense = vec![0x70, 0, key, 0, 0, 0, 0, 10, 0, 0, 0, 0, code, 0, 0, 0, 0, 0];
+    let sense = vec![FIXED_FORMAT_SENSE, 0, key, 0, 0, 0, 0, ADDITIONAL_SENSE_BYTES, 0, 0, 0, 0, code, 0, 0, 0, 0, 0];
     Response { status: CHECK_CONDITION, sense, data: Vec::new() }
 }
 
 /// LOGICAL UNIT COMMUNICATION FAILURE, after which a driver may retry.
 pub(super) fn communication_failure() -> Response {
-    check_condition(ABORTED_COMMAND, 0x08)
+    check_condition(ABORTED_COMMAND, LUN_COMMUNICATION_FAILURE)
 }
 
 fn illegal_request(code: u8) -> Response {
@@ -79,13 +93,13 @@ impl Command {
         let (cdb, parameter_list) =
             request.split_first_chunk::<CDB_BYTES>().ok_or_else(|| illegal_request(INVALID_FIELD_IN_CDB))?;
         let u16_at = |at: usize| u16::from_be_bytes([cdb[at], cdb[at + 1]]);
-        match (cdb[0], cdb[1] & 0x1f, cdb[2]) {
-            (INQUIRY, 0, 0) => Ok(Command::In(Query::Inquiry { page: None, bytes: u16_at(3) })),
-            (INQUIRY, 1, page @ (0x80 | 0x83)) => {
-                Ok(Command::In(Query::Inquiry { page: Some(page), bytes: u16_at(3) }))
+        match (cdb[0], cdb[1] & SERVICE_ACTION_MASK, cdb[2]) {
+            (INQUIRY, 0, 0) => Ok(Command::In(Query::Inquiry { page: None, bytes: u16_at(INQUIRY_LENGTH_OFFSET) })),
+            (INQUIRY, 1, page @ (VPD_UNIT_SERIAL_NUMBER | VPD_DEVICE_IDENTIFICATION)) => {
+                Ok(Command::In(Query::Inquiry { page: Some(page), bytes: u16_at(INQUIRY_LENGTH_OFFSET) }))
             }
             (PERSISTENT_RESERVE_IN, action @ READ_KEYS..=READ_FULL_STATUS, _) => {
-                Ok(Command::In(Query::ReserveIn { action, bytes: u16_at(7) }))
+                Ok(Command::In(Query::ReserveIn { action, bytes: u16_at(RESERVE_IN_LENGTH_OFFSET) }))
             }
             (PERSISTENT_RESERVE_OUT, ..) => ReserveOut::parse(cdb, parameter_list).map(Command::Out),
             (INQUIRY | PERSISTENT_RESERVE_IN, ..) => Err(illegal_request(INVALID_FIELD_IN_CDB)),
@@ -110,9 +124,11 @@ impl Query {
     pub(super) fn hide_unsupported(self, mut response: Response) -> Response {
         let hidden_bits: &[(usize, u8)] = match self {
             // NORMACA; SCCS, ACC, TPGS, 3PC and PROTECT; ENCSERV and MULTIP.
-            Query::Inquiry { page: None, .. } => &[(3, 0x20), (5, 0xff), (6, 0x50)],
+            Query::Inquiry { page: None, .. } => {
+                &[STANDARD_INQUIRY_NORMACA, STANDARD_INQUIRY_ARRAY_FEATURES, STANDARD_INQUIRY_ENCSERV_MULTIP]
+            }
             // SIP_C, and CRH for RESERVE and RELEASE of SCSI-2.
-            Query::ReserveIn { action: REPORT_CAPABILITIES, .. } => &[(2, 0x18)],
+            Query::ReserveIn { action: REPORT_CAPABILITIES, .. } => &[CAPABILITIES_SIP_C_CRH],
             _ => &[],
         };
         for (at, bits) in hidden_bits {
@@ -132,12 +148,13 @@ impl ReserveOut {
     fn parse(cdb: &[u8; CDB_BYTES], parameter_list: &[u8]) -> Result<ReserveOut, Response> {
         use Action::{Clear, Preempt, PreemptAndAbort, Register, RegisterAndIgnore, Release, Reserve};
         let mut actions = [Register, Reserve, Release, Clear, Preempt, PreemptAndAbort, RegisterAndIgnore].into_iter();
-        let action =
-            actions.find(|it| *it as u8 == cdb[1] & 0x1f).ok_or_else(|| illegal_request(INVALID_FIELD_IN_CDB))?;
-        if parameter_list.get(20).is_some_and(|flags| flags & SPEC_I_PT != 0) {
+        let action = actions
+            .find(|it| *it as u8 == cdb[1] & SERVICE_ACTION_MASK)
+            .ok_or_else(|| illegal_request(INVALID_FIELD_IN_CDB))?;
+        if parameter_list.get(PARAMETER_FLAGS_OFFSET).is_some_and(|flags| flags & SPEC_I_PT != 0) {
             return Err(illegal_request(INVALID_FIELD_IN_PARAMETER_LIST));
         }
-        let has_length = cdb[5..9] == (MAX_PARAMETER_BYTES as u32).to_be_bytes();
+        let has_length = cdb[PARAMETER_LIST_LENGTH_FIELD] == (MAX_PARAMETER_BYTES as u32).to_be_bytes();
         match parameter_list.as_chunks::<8>() {
             (&[key, action_key, flags], []) if has_length => Ok(ReserveOut {
                 action,

@@ -21,6 +21,9 @@ const MAX_ATTEMPTS: usize = 16;
 const MAX_FORMER_KEYS: usize = 4;
 /// Enough for 1023 paths.
 const READ_KEYS_BYTES: u16 = 8192;
+const LUN_COMMUNICATION_FAILURE: u8 = 0x08;
+const CAPABILITIES_BYTES: u16 = 8;
+const PTPL_ACTIVE: u8 = 0x01;
 
 pub(super) struct Registration {
     pub(super) keys: GuestKeys,
@@ -63,7 +66,7 @@ fn is_good(response: &Response) -> bool {
 
 /// LIO responds with LOGICAL UNIT COMMUNICATION FAILURE, and not with a conflict, on a path that is not registered.
 fn is_communication_failure(response: &Response) -> bool {
-    matches!(response.sense_code(), Some((NOT_READY | ILLEGAL_REQUEST, 0x08, 0)))
+    matches!(response.sense_code(), Some((NOT_READY | ILLEGAL_REQUEST, LUN_COMMUNICATION_FAILURE, 0)))
 }
 
 pub(super) fn query(paths: &[impl ScsiPath], query: Query) -> Option<Response> {
@@ -82,8 +85,8 @@ fn read_key(paths: &[impl ScsiPath], key: u64) -> Option<KeyStatus> {
 
 /// Each REGISTER sets APTPL for the whole LUN, so one that the guest did not send must repeat the current value.
 fn is_aptpl_active(paths: &[impl ScsiPath]) -> Option<bool> {
-    let response = query(paths, Query::ReserveIn { action: REPORT_CAPABILITIES, bytes: 8 })?;
-    Some(response.data.get(3).is_some_and(|flags| flags & 0x01 != 0))
+    let response = query(paths, Query::ReserveIn { action: REPORT_CAPABILITIES, bytes: CAPABILITIES_BYTES })?;
+    Some(response.data.get(3).is_some_and(|flags| flags & PTPL_ACTIVE != 0))
 }
 
 /// The inner `None` means that the LUN is not reserved.

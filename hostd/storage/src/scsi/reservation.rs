@@ -12,6 +12,17 @@ pub(crate) const PERSISTENT_RESERVE_OUT: u8 = 0x5f;
 pub(crate) const WRITE_EXCLUSIVE_ALL_REGISTRANTS: u8 = 7;
 /// Activate Persist Through Power Loss, in byte 20 of the parameter list.
 pub(crate) const APTPL: u8 = 0x01;
+const LUN_NOT_READY: u8 = 0x04;
+const READ_KEYS_BYTES: u16 = 8192;
+const READ_KEYS_BYTES_MAX: u16 = 0xfff8;
+const READ_RESERVATION_BYTES: u16 = 24;
+const CAPABILITIES_BYTES: u16 = 8;
+const SCOPE_AND_TYPE_OFFSET: usize = 13;
+const TYPE_MASK: u8 = 0x0f;
+const PTPL_CAPABLE: u8 = 0x01;
+const TYPE_MASK_VALID: u8 = 0x80;
+const ALL_REGISTRANTS_SUPPORTED: u8 = 0x80;
+const PARAMETER_LIST_BYTES: u8 = 24;
 
 const READ_KEYS: u8 = 0;
 const READ_RESERVATION: u8 = 1;
@@ -45,7 +56,7 @@ impl ScsiError {
     /// Whether the path cannot take commands now, as an ALUA port during a controller takeover.
     pub(crate) fn is_path_failure(&self) -> bool {
         use ScsiError::{Sense, Status, Transport};
-        matches!(self, Transport(_) | Sense(NOT_READY, 0x04, _) | Status(BUSY | TASK_SET_FULL))
+        matches!(self, Transport(_) | Sense(NOT_READY, LUN_NOT_READY, _) | Status(BUSY | TASK_SET_FULL))
     }
 
     /// Whether a retry cannot succeed.
@@ -108,28 +119,29 @@ pub(crate) fn read_keys(path: &dyn ScsiPath) -> ScsiResult<Vec<u64>> {
         Ok(list_payload(&data)?.as_chunks::<8>().0.iter().map(|key| u64::from_be_bytes(*key)).collect())
     };
     // Some arrays reject large allocation lengths.
-    match read(8192) {
-        Err(ScsiError::Truncated) => read(0xfff8),
+    match read(READ_KEYS_BYTES) {
+        Err(ScsiError::Truncated) => read(READ_KEYS_BYTES_MAX),
         keys => keys,
     }
 }
 
 pub(crate) fn read_reservation(path: &dyn ScsiPath) -> ScsiResult<Option<Reservation>> {
-    match list_payload(&reserve_in(path, READ_RESERVATION, 24)?)? {
+    match list_payload(&reserve_in(path, READ_RESERVATION, READ_RESERVATION_BYTES)?)? {
         [] => Ok(None),
         entry => {
-            let (key, kind) = entry.first_chunk::<8>().zip(entry.get(13)).ok_or(ScsiError::Truncated)?;
-            Ok(Some(Reservation { key: u64::from_be_bytes(*key), kind: kind & 0x0f }))
+            let (key, kind) =
+                entry.first_chunk::<8>().zip(entry.get(SCOPE_AND_TYPE_OFFSET)).ok_or(ScsiError::Truncated)?;
+            Ok(Some(Reservation { key: u64::from_be_bytes(*key), kind: kind & TYPE_MASK }))
         }
     }
 }
 
 pub(crate) fn report_capabilities(path: &dyn ScsiPath) -> ScsiResult<Capabilities> {
-    let data = reserve_in(path, REPORT_CAPABILITIES, 8)?;
+    let data = reserve_in(path, REPORT_CAPABILITIES, CAPABILITIES_BYTES)?;
     let [_, _, features, validity, types, ..] = data[..] else { return Err(ScsiError::Truncated) };
     Ok(Capabilities {
-        persists_through_power_loss: features & 0x01 != 0,
-        may_have_all_registrants_type: validity & 0x80 == 0 || types & 0x80 != 0,
+        persists_through_power_loss: features & PTPL_CAPABLE != 0,
+        may_have_all_registrants_type: validity & TYPE_MASK_VALID == 0 || types & ALL_REGISTRANTS_SUPPORTED != 0,
     })
 }
 
@@ -142,5 +154,10 @@ pub(crate) fn reserve_out(
     flags: u8,
 ) -> ScsiResult {
     let list = [key.to_be_bytes(), service_action_key.to_be_bytes(), [0, 0, 0, 0, flags, 0, 0, 0]].concat();
-    run(path, &[PERSISTENT_RESERVE_OUT, action as u8, kind, 0, 0, 0, 0, 0, 24, 0], Transfer::Out(&list)).map(drop)
+    run(
+        path,
+        &[PERSISTENT_RESERVE_OUT, action as u8, kind, 0, 0, 0, 0, 0, PARAMETER_LIST_BYTES, 0],
+        Transfer::Out(&list),
+    )
+    .map(drop)
 }

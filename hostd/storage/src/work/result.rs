@@ -18,6 +18,7 @@ use crate::{PathContext, Result, footprint};
 
 /// An adopted image may end within a sector, whereas the log has whole sectors.
 const SECTOR_BYTES: u64 = 512;
+const STAT_BLOCK_BYTES: u64 = 512;
 
 impl Work<'_> {
     /// Checks the result of a finished task. `sizes` are those that the attempt will report to the log.
@@ -126,7 +127,11 @@ impl Work<'_> {
         let Some(path) = self.volumes.store(domain)?.file(id) else { return Ok(()) };
         // Opening the file refreshes the attributes that NFS has cached.
         let metadata = File::open(&path).and_then(|file| file.metadata()).at("measure", &path)?;
-        if metadata.nlink() == 1 && metadata.blocks() * 512 > MIB { self.check_space(domain, 0) } else { Ok(()) }
+        if metadata.nlink() == 1 && metadata.blocks() * STAT_BLOCK_BYTES > MIB {
+            self.check_space(domain, 0)
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -13,6 +13,19 @@ use crate::error::reject;
 use crate::qemu_img::{self, Node};
 use crate::{Error, PathContext, Result, plain_qcow2, staged, store};
 
+const SECTOR_BYTES: u64 = 512;
+const QCOW2_VERSION_LOW_BYTE: usize = 7;
+const QCOW2_BACKING_OFFSET_FIELD: Range<usize> = 8..16;
+const QCOW2_CLUSTER_BITS_FIELD: Range<usize> = 20..24;
+const QCOW2_L1_SIZE_FIELD: Range<usize> = 36..40;
+const QCOW2_L1_OFFSET_FIELD: Range<usize> = 40..48;
+const QCOW2_INCOMPATIBLE_LOW_BYTE: usize = 79;
+const QCOW2_EXTERNAL_DATA_FILE: u8 = 4;
+const VMDK_CAPACITY_FIELD: Range<usize> = 12..20;
+const VMDK_DESCRIPTOR_OFFSET_FIELD: Range<usize> = 28..36;
+const VMDK_DESCRIPTOR_START: usize = 512;
+const VDI_SIGNATURE_OFFSET: usize = 64;
+
 impl Work<'_> {
     /// Converts an uploaded file. Returns the size of the disk.
     pub fn convert(&self, from: VolumeId, image: &Image, to: VolumeId) -> Result<u64> {
@@ -45,7 +58,7 @@ impl Work<'_> {
                  as short, run `qemu-img convert -O qcow2 IMAGE NEW`, which fills the rest with zeros",
             );
         }
-        let bytes = info.virtual_size.max(target.bytes).next_multiple_of(512);
+        let bytes = info.virtual_size.max(target.bytes).next_multiple_of(SECTOR_BYTES);
         // Deleting the staged volume of a disk with `wipe` must not depend on a link count.
         let may_link = !target.wipe && bytes <= StoredDisk::MAX_BYTES && !self.has_other_writer(from, to);
         // The staged volume of an overwrite can be longer than its image.
@@ -99,7 +112,8 @@ fn has_truncated_tables(path: &Path, bytes: u64) -> Result<bool> {
     let number = |field: &[u8]| field.iter().fold(0, |high, byte| high << 8 | u64::from(*byte));
     let file = DirectFile::open(path, false)?;
     let header = file.read(0, BLOCK)?;
-    let [cluster_bits, entries, offset] = [20..24, 36..40, 40..48].map(|field| number(&header[field]));
+    let [cluster_bits, entries, offset] =
+        [QCOW2_CLUSTER_BITS_FIELD, QCOW2_L1_SIZE_FIELD, QCOW2_L1_OFFSET_FIELD].map(|field| number(&header[field]));
     if offset.saturating_add(8 * entries) > bytes {
         return Ok(true);
     }
@@ -153,23 +167,30 @@ fn checked_driver(format: ImageFormat, start: &[u8]) -> Result<&'static str> {
     match format {
         // A backing file, or in version 3 an external data file.
         ImageFormat::Qcow2
-            if start.starts_with(&header::MAGIC) && (!is_zero(8..16) || start[7] > 2 && start[79] & 4 != 0) =>
+            if start.starts_with(&header::MAGIC)
+                && (!is_zero(QCOW2_BACKING_OFFSET_FIELD)
+                    || start[QCOW2_VERSION_LOW_BYTE] > 2
+                        && start[QCOW2_INCOMPATIBLE_LOW_BYTE] & QCOW2_EXTERNAL_DATA_FILE != 0) =>
         {
             reject(external_files_message())
         }
         // A descriptor, alone or in an extent without a capacity.
-        ImageFormat::Vmdk if start.starts_with(b"# Disk") || is_sparse_vmdk && is_zero(12..20) => {
+        ImageFormat::Vmdk if start.starts_with(b"# Disk") || is_sparse_vmdk && is_zero(VMDK_CAPACITY_FIELD) => {
             reject(external_files_message())
         }
         // No embedded descriptor.
-        ImageFormat::Vmdk if is_sparse_vmdk && (is_zero(28..36) || start[512] == 0) => reject(
-            "the image is one extent of a split VMDK; run `qemu-img convert -O qcow2 DESCRIPTOR NEW` on the .vmdk \
+        ImageFormat::Vmdk
+            if is_sparse_vmdk && (is_zero(VMDK_DESCRIPTOR_OFFSET_FIELD) || start[VMDK_DESCRIPTOR_START] == 0) =>
+        {
+            reject(
+                "the image is one extent of a split VMDK; run `qemu-img convert -O qcow2 DESCRIPTOR NEW` on the .vmdk \
              without a number first",
-        ),
+            )
+        }
         ImageFormat::Iso | ImageFormat::Raw => Ok("raw"),
         ImageFormat::Qcow2 => with_signature("qcow2", 0, &header::MAGIC),
         ImageFormat::Vmdk => with_signature("vmdk", 0, b"KDMV"),
         ImageFormat::Vhdx => with_signature("vhdx", 0, b"vhdxfile"),
-        ImageFormat::Vdi => with_signature("vdi", 64, b"\x7f\x10\xda\xbe"),
+        ImageFormat::Vdi => with_signature("vdi", VDI_SIGNATURE_OFFSET, b"\x7f\x10\xda\xbe"),
     }
 }

@@ -16,6 +16,14 @@ use crate::process::{anonymous_mib, cpu_time};
 
 /// `USER_HZ` is 100 on Linux.
 const TICK_MS: f64 = 10.0;
+const STAT_BLOCK_BYTES: u64 = 512;
+const STAT_IDLE_INDEX: usize = 3;
+const STAT_CHILD_TIME_INDEX: usize = 12;
+const LINK_COUNTERS: usize = 16;
+const RX_BYTES: usize = 0;
+const RX_PACKETS: usize = 1;
+const TX_BYTES: usize = 8;
+const TX_PACKETS: usize = 9;
 
 /// A measured quantity. The order is that of the report's columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,7 +105,7 @@ impl Sample {
         let (taken_at, wall_time) = (Instant::now(), SystemTime::now());
         let stat = fs::read_to_string("/proc/stat")?;
         // The fields `idle` and `iowait` of the first line.
-        let machine_idle_ms = numbers(&stat).skip(3).take(2).sum::<f64>() * TICK_MS;
+        let machine_idle_ms = numbers(&stat).skip(STAT_IDLE_INDEX).take(2).sum::<f64>() * TICK_MS;
         let read = |host: &Host| Ok((host.name.clone(), read_host(host, &by_namespace)?));
         let hosts = hosts.powered().map(read).collect::<anyhow::Result<_>>()?;
         Ok(Sample { taken: taken_at, wall_time, hosts, applied_seq, machine_idle_ms })
@@ -149,7 +157,7 @@ fn read_host(host: &Host, by_namespace: &BTreeMap<PathBuf, Vec<u32>>) -> anyhow:
     let devices = fs::read_to_string(format!("/proc/{outer_pid}/net/dev"))?;
     let (_, counters) = devices.split_once("eth0:").context("the host has no eth0")?;
     // Eight counters for each direction, which begin with bytes and packets.
-    let link_counters: Vec<f64> = numbers(counters).take(16).collect();
+    let link_counters: Vec<f64> = numbers(counters).take(LINK_COUNTERS).collect();
     let snmp = fs::read_to_string(format!("/proc/{outer_pid}/net/snmp"))?;
     let protocol = |name, field| snmp_counter(&snmp, name, field).with_context(|| format!("no counter {name} {field}"));
     Ok(Values::from([
@@ -158,11 +166,11 @@ fn read_host(host: &Host, by_namespace: &BTreeMap<PathBuf, Vec<u32>>) -> anyhow:
         (Metric::VmmCpu, sum(&["vmm"], cpu_ms)),
         (Metric::ServicesMemory, sum(&services, anonymous_mib)),
         (Metric::VmmMemory, sum(&["vmm"], anonymous_mib)),
-        (Metric::Packets, link_counters[1] + link_counters[9]),
+        (Metric::Packets, link_counters[RX_PACKETS] + link_counters[TX_PACKETS]),
         (Metric::UdpSent, protocol("Udp:", "OutDatagrams")?),
         (Metric::TcpSent, protocol("Tcp:", "OutSegs")?),
         (Metric::TcpConnections, protocol("Tcp:", "ActiveOpens")? + protocol("Tcp:", "PassiveOpens")?),
-        (Metric::Traffic, (link_counters[0] + link_counters[8]) / 1024.0),
+        (Metric::Traffic, (link_counters[RX_BYTES] + link_counters[TX_BYTES]) / 1024.0),
         (Metric::DataGrowth, stored_bytes(&host.data_dir()) as f64 / 1024.0),
         (Metric::TextLogGrowth, ["log", "dwhd.log"].map(|it| stored_bytes(&host.home.join(it)) as f64).iter().sum()),
     ]))
@@ -183,7 +191,7 @@ fn cpu_ms(pid: u32) -> Option<f64> {
     let process_time = cpu_time(pid)?;
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // `cutime` and `cstime` are fields 16 and 17, and the first number after the name is field 4.
-    let child_ticks: f64 = numbers(stat.rsplit_once(')')?.1).skip(12).take(2).sum();
+    let child_ticks: f64 = numbers(stat.rsplit_once(')')?.1).skip(STAT_CHILD_TIME_INDEX).take(2).sum();
     Some(process_time.as_secs_f64() * 1000.0 + child_ticks * TICK_MS)
 }
 
@@ -193,7 +201,7 @@ fn stored_bytes(path: &Path) -> u64 {
         Ok(metadata) if metadata.is_dir() => {
             fs::read_dir(path).into_iter().flatten().flatten().map(|entry| stored_bytes(&entry.path())).sum()
         }
-        Ok(metadata) => metadata.len().min(metadata.blocks() * 512),
+        Ok(metadata) => metadata.len().min(metadata.blocks() * STAT_BLOCK_BYTES),
         Err(_) => 0,
     }
 }

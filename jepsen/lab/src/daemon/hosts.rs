@@ -21,6 +21,11 @@ use crate::state::{HostId, HostState, LabState, Power};
 use crate::witness::Witness;
 use crate::{machine, net, qmp};
 
+const AGENT_PING_TIMEOUT: Duration = Duration::from_secs(2);
+const AGENT_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
+const TC_TIMEOUT: Duration = Duration::from_secs(20);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of log lines included in an error.
 const TAIL_LINES: usize = 12;
@@ -161,7 +166,7 @@ impl Hosts {
         let mut rows = Vec::new();
         for host in &state.hosts {
             let agent_up = match (host.power, self.hosts.get(&host.id)) {
-                (Power::On, Some(host_handle)) => host_handle.agent.is_responsive(Duration::from_secs(2)).await,
+                (Power::On, Some(host_handle)) => host_handle.agent.is_responsive(AGENT_PING_TIMEOUT).await,
                 _ => false,
             };
             rows.push(json!({
@@ -244,7 +249,7 @@ impl Hosts {
             }
             let is_agent_port_open =
                 state.power == Power::On && qmp::frontend_is_open(&socket, "agent").await.unwrap_or(false);
-            if is_agent_port_open && host.agent.is_responsive(Duration::from_secs(2)).await {
+            if is_agent_port_open && host.agent.is_responsive(AGENT_PING_TIMEOUT).await {
                 if let Some(Err(error)) = state.qemu.map(|qemu| machine::coalesce_timers(&self.state().config, qemu)) {
                     tracing::warn!(host = %id, %error, "cannot set the emulator's timer slack, so it runs more slowly");
                 }
@@ -262,7 +267,7 @@ impl Hosts {
     /// After a reset, the old agent's port may still appear open for a moment.
     async fn wait_until_agent_closed(&self, id: HostId) -> Result<()> {
         let socket = self.dir.host_socket(id, "qmp");
-        let deadline = Instant::now() + Duration::from_secs(5);
+        let deadline = Instant::now() + AGENT_CLOSE_TIMEOUT;
         while qmp::frontend_is_open(&socket, "agent").await? && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -278,7 +283,7 @@ impl Hosts {
         tokio::spawn(async move {
             let (progress, _) = tokio::sync::mpsc::channel(1);
             let restored = async {
-                hosts.wait_until_up(id, Duration::from_secs(120), &progress).await?;
+                hosts.wait_until_up(id, BOOT_TIMEOUT, &progress).await?;
                 let netns = hosts.state().config.netns.clone();
                 hosts.apply_delay(&netns, &hosts.host_state(id)?).await
             };
@@ -298,7 +303,7 @@ impl Hosts {
             return Ok(());
         }
         let argv = net::delay_inside_host(host.link.delay_ms);
-        let result = self.host(host.id)?.agent.run(&argv, &[], Duration::from_secs(20)).await?;
+        let result = self.host(host.id)?.agent.run(&argv, &[], TC_TIMEOUT).await?;
         if result.exit_code != 0 {
             bail!("tc on {} cannot set the delay: {}", host.id, String::from_utf8_lossy(&result.stderr).trim());
         }

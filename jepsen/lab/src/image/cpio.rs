@@ -59,14 +59,14 @@ impl Archive {
         }
     }
 
-    fn entry(&mut self, path: &str, mode: u32, device: (u32, u32), data: &[u8]) {
+    fn entry(&mut self, path: &str, mode: u32, (major, minor): (u32, u32), data: &[u8]) {
         self.entries += 1;
         let links = if mode & DIRECTORY == DIRECTORY { 2 } else { 1 };
         let size = u32::try_from(data.len()).expect("a file of an image is below 4 GiB");
         let name_length = path.len() as u32 + 1;
         let header = format!(
             "070701{:08x}{mode:08x}{:08x}{:08x}{links:08x}{:08x}{size:08x}{:08x}{:08x}{:08x}{:08x}{name_length:08x}{:08x}",
-            self.entries, 0, 0, 0, 0, 0, device.0, device.1, 0
+            self.entries, 0, 0, 0, 0, 0, major, minor, 0
         );
         self.bytes.extend_from_slice(header.as_bytes());
         self.bytes.extend_from_slice(path.as_bytes());

@@ -9,6 +9,12 @@ use anyhow::{Context, Result};
 use super::{pipe, tree};
 use crate::paths::LabDir;
 
+const SETUP_SECTS_OFFSET: usize = 0x1f1;
+const HEADER_MAGIC_RANGE: std::ops::Range<usize> = 0x202..0x206;
+const PAYLOAD_OFFSET_FIELD: usize = 0x248;
+const PAYLOAD_LENGTH_FIELD: usize = 0x24c;
+const DEFAULT_SETUP_SECTORS: usize = 4;
+
 /// Magic bytes of each compression format, with its decompressor.
 const DECOMPRESSORS: &[(&[u8], &[&str])] = &[
     (b"\xfd7zXZ", &["xz", "-dc", "--single-stream"]),
@@ -40,15 +46,15 @@ fn payload(image: &[u8]) -> Option<&[u8]> {
         let bytes = image.get(at..at + 4)?;
         usize::try_from(u32::from_le_bytes(bytes.try_into().ok()?)).ok()
     };
-    if image.get(0x202..0x206)? != b"HdrS" {
+    if image.get(HEADER_MAGIC_RANGE)? != b"HdrS" {
         return None;
     }
-    let setup_sectors = match usize::from(*image.get(0x1f1)?) {
-        0 => 4,
+    let setup_sectors = match usize::from(*image.get(SETUP_SECTS_OFFSET)?) {
+        0 => DEFAULT_SETUP_SECTORS,
         count => count,
     };
-    let payload_start = word(0x248)?.checked_add((setup_sectors + 1) * 512)?;
-    let packed = image.get(payload_start..payload_start.checked_add(word(0x24c)?)?)?;
+    let payload_start = word(PAYLOAD_OFFSET_FIELD)?.checked_add((setup_sectors + 1) * 512)?;
+    let packed = image.get(payload_start..payload_start.checked_add(word(PAYLOAD_LENGTH_FIELD)?)?)?;
     let (packed, _size) = packed.split_last_chunk::<4>()?;
     Some(packed)
 }

@@ -7,6 +7,13 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+const E_SHOFF: usize = 0x28;
+const E_SHENTSIZE: usize = 0x3a;
+const E_SHNUM: usize = 0x3c;
+const E_SHSTRNDX: usize = 0x3e;
+const SH_OFFSET: usize = 0x18;
+const SH_SIZE: usize = 0x20;
+
 /// The fields of a module's `.modinfo` section.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct ModuleInfo {
@@ -173,14 +180,14 @@ pub(crate) fn parse_modinfo(object: &[u8]) -> Option<ModuleInfo> {
     if object.get(..5)? != b"\x7fELF\x02" {
         return None;
     }
-    let (headers, size, count) = (u64_at(0x28)?, usize::from(u16_at(0x3a)?), usize::from(u16_at(0x3c)?));
+    let (headers, size, count) = (u64_at(E_SHOFF)?, usize::from(u16_at(E_SHENTSIZE)?), usize::from(u16_at(E_SHNUM)?));
     let header = |n: usize| headers.checked_add(n.checked_mul(size)?);
     let section = |n: usize| {
         let at = header(n)?;
-        let (offset, length) = (u64_at(at.checked_add(0x18)?)?, u64_at(at.checked_add(0x20)?)?);
+        let (offset, length) = (u64_at(at.checked_add(SH_OFFSET)?)?, u64_at(at.checked_add(SH_SIZE)?)?);
         object.get(offset..offset.checked_add(length)?)
     };
-    let names = section(usize::from(u16_at(0x3e)?))?;
+    let names = section(usize::from(u16_at(E_SHSTRNDX)?))?;
     let modinfo = (0..count).find_map(|n| {
         let name = names.get(usize::try_from(u32_at(header(n)?)?).ok()?..)?;
         if name.starts_with(b".modinfo\0") { section(n) } else { None }

@@ -5,6 +5,20 @@ use thiserror::Error;
 
 use super::overlay::SECTOR;
 
+const FLAG_HAS_FLAGS: u16 = 1;
+const FLAG_SEND_FLUSH: u16 = 4;
+const FLAG_SEND_FUA: u16 = 8;
+const OPT_ABORT: u32 = 2;
+const OPT_INFO: u32 = 6;
+const OPT_GO: u32 = 7;
+const CMD_READ: u16 = 0;
+const CMD_WRITE: u16 = 1;
+const CMD_DISC: u16 = 2;
+const CMD_FLUSH: u16 = 3;
+const INFO_EXPORT: u16 = 0;
+const INFO_BLOCK_SIZE: u16 = 3;
+const PREFERRED_BLOCK_BYTES: u32 = 4096;
+
 const MAGIC: u64 = 0x4e42_444d_4147_4943; // NBDMAGIC
 const OPTION_MAGIC: u64 = 0x4948_4156_454f_5054; // IHAVEOPT
 const OPTION_REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
@@ -15,7 +29,7 @@ const FLAG_FIXED_NEWSTYLE: u16 = 1;
 const FLAG_NO_ZEROES: u16 = 2;
 
 /// Has flags, sends FLUSH, sends FUA.
-const TRANSMISSION_FLAGS: u16 = 1 | 4 | 8;
+const TRANSMISSION_FLAGS: u16 = FLAG_HAS_FLAGS | FLAG_SEND_FLUSH | FLAG_SEND_FUA;
 
 pub(crate) const OPTION_HEADER_BYTES: usize = 16;
 pub(crate) const REQUEST_HEADER_BYTES: usize = 28;
@@ -116,9 +130,9 @@ pub(crate) fn parse_option_header(bytes: &[u8; OPTION_HEADER_BYTES]) -> Result<O
         return Err(ProtocolError::OptionTooLong(length));
     }
     let kind = match raw {
-        2 => OptionKind::Abort,
-        6 => OptionKind::Info,
-        7 => OptionKind::Go,
+        OPT_ABORT => OptionKind::Abort,
+        OPT_INFO => OptionKind::Info,
+        OPT_GO => OptionKind::Go,
         other => OptionKind::Other(other),
     };
     Ok(OptionHeader { raw, kind, length })
@@ -148,11 +162,11 @@ pub(crate) fn option_reply(option: u32, reply: u32, data: &[u8]) -> Vec<u8> {
 
 /// The export's INFO replies: size and flags, then the minimum, preferred and maximum block sizes.
 pub(crate) fn export_information(size: u64) -> [Vec<u8>; 2] {
-    let mut export = vec![0, 0];
+    let mut export = INFO_EXPORT.to_be_bytes().to_vec();
     export.extend_from_slice(&size.to_be_bytes());
     export.extend_from_slice(&TRANSMISSION_FLAGS.to_be_bytes());
-    let mut blocks = vec![0, 3];
-    for bytes in [SECTOR as u32, 4096, MAX_REQUEST] {
+    let mut blocks = INFO_BLOCK_SIZE.to_be_bytes().to_vec();
+    for bytes in [SECTOR as u32, PREFERRED_BLOCK_BYTES, MAX_REQUEST] {
         blocks.extend_from_slice(&bytes.to_be_bytes());
     }
     [export, blocks]
@@ -166,10 +180,10 @@ pub(crate) fn parse_request(bytes: &[u8; REQUEST_HEADER_BYTES]) -> Result<Reques
     }
     let (flags, kind) = (u16::from_be_bytes([bytes[4], bytes[5]]), u16::from_be_bytes([bytes[6], bytes[7]]));
     let command = match kind {
-        0 => Command::Read,
-        1 => Command::Write { force: flags & FORCE_UNIT_ACCESS != 0 },
-        2 => Command::Disconnect,
-        3 => Command::Flush,
+        CMD_READ => Command::Read,
+        CMD_WRITE => Command::Write { force: flags & FORCE_UNIT_ACCESS != 0 },
+        CMD_DISC => Command::Disconnect,
+        CMD_FLUSH => Command::Flush,
         other => Command::Other(other),
     };
     let request = Request { command, cookie: u64_at(bytes, 8), offset: u64_at(bytes, 16), length: u32_at(bytes, 24) };

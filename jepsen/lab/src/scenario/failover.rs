@@ -13,6 +13,8 @@ use crate::control::{LinkChange, PowerAction};
 use crate::nbd::OWN_DISK;
 use crate::state::HostId;
 
+const MAX_LAG_BATCHES: u64 = 500;
+
 /// `election_min_ms` of `SHORT_TIMERS`, minus clock skew.
 const ELECTION_MIN_NS: u64 = 500_000_000;
 
@@ -147,8 +149,9 @@ async fn wait_until_caught_up(stage: &Stage) -> Result<()> {
                 applied.push(status["member"]["applied_seq"].as_u64().unwrap_or(0));
             }
             let (min_seq, max_seq) = (applied.iter().min().copied(), applied.iter().max().copied());
-            let is_caught_up =
-                min_seq.zip(max_seq).is_some_and(|(min_seq, max_seq)| min_seq > 0 && max_seq - min_seq < 500);
+            let is_caught_up = min_seq
+                .zip(max_seq)
+                .is_some_and(|(min_seq, max_seq)| min_seq > 0 && max_seq - min_seq < MAX_LAG_BATCHES);
             Ok(is_caught_up.then_some(()))
         })
         .await

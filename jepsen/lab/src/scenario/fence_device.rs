@@ -15,6 +15,9 @@ use crate::control::{self, PowerAction, Request};
 use crate::net;
 use crate::state::HostId;
 
+const EXIT_FAILURE: u8 = 1;
+const EXIT_POWER_IS_OFF: u8 = 2;
+
 const ADDRESS: &str = "10.77.0.254";
 const PORT: u16 = 6230;
 const PASSWORD: &str = "lab-s3cret";
@@ -107,9 +110,9 @@ async fn serve_connection(mut stream: TcpStream, socket: PathBuf, behavior: Beha
             tokio::time::sleep(Duration::from_secs(60)).await;
             return Ok(());
         }
-        Behavior::Locked => (1, "Unable to connect/login to fencing device"),
-        _ if password != PASSWORD => (1, "Unable to connect/login to fencing device"),
-        Behavior::Lies => (if action == "status" { 2 } else { 0 }, "Success"),
+        Behavior::Locked => (EXIT_FAILURE, "Unable to connect/login to fencing device"),
+        _ if password != PASSWORD => (EXIT_FAILURE, "Unable to connect/login to fencing device"),
+        Behavior::Lies => (if action == "status" { EXIT_POWER_IS_OFF } else { 0 }, "Success"),
         Behavior::Healthy | Behavior::Slow => {
             if behavior == Behavior::Slow {
                 tokio::time::sleep(Duration::from_secs(4)).await;
@@ -132,7 +135,7 @@ async fn execute(socket: &Path, host: HostId, action: &str) -> Result<u8> {
             let hosts = status["hosts"].as_array().context("the lab lists no hosts")?;
             let host_status =
                 hosts.iter().find(|it| it["host"] == host.to_string()).context("the lab has no such host")?;
-            Ok(if host_status["power"] == "off" { 2 } else { 0 })
+            Ok(if host_status["power"] == "off" { EXIT_POWER_IS_OFF } else { 0 })
         }
         other => bail!("unsupported fence action {other}"),
     }

@@ -161,8 +161,8 @@ async fn cut_off(
     lease_guest.reaches(stage, CLIENT_HOST, "Up", Duration::from_secs(60)).await?;
     ensure!(lease_guest.epoch(stage, CLIENT_HOST).await? == epoch, "the epoch changed: the permit was not kept");
     let counters = stage.counters(runner, &operator_guest.id, started_ns)?;
-    let gap = super::stage::largest_gap(&counters).context("no counter output from the operator guest")?;
-    ensure!(gap.0 < 5.0, "the operator guest stalled for {:.1} s", gap.0);
+    let (gap_s, ..) = super::stage::largest_gap(&counters).context("no counter output from the operator guest")?;
+    ensure!(gap_s < 5.0, "the operator guest stalled for {:.1} s", gap_s);
     Ok(CutOffResult {
         last_write_s,
         uncertainty_s: clocks.uncertainty_s,

@@ -12,6 +12,8 @@ use super::stage::Stage;
 use super::table::Table;
 use crate::state::HostId;
 
+const PAGES_PER_MIB: u64 = 256;
+
 const HOST: HostId = HostId(1);
 /// A small host with few guests, because nested, emulated guests fill memory slowly.
 pub(crate) const HOST_MEMORY_MIB: u32 = 1280;
@@ -101,7 +103,7 @@ pub(crate) async fn run(stage: &mut Stage) -> Result<()> {
         Ok(Some(pages_sharing().await?).filter(|pages| *pages >= 4096))
     };
     let pages = stage.until("KSM saves 16 MiB", LOAD_TIMEOUT, has_merged).await?;
-    table.row("memory saved by KSM, MiB", (pages / 256).to_string(), "at least 16");
+    table.row("memory saved by KSM, MiB", (pages / PAGES_PER_MIB).to_string(), "at least 16");
     for guest in &guests[1..] {
         power_off(stage, guest).await?;
     }
@@ -182,7 +184,7 @@ fn balloon_mib(stage: &Stage, guest: &Guest) -> Result<u64> {
     let lines = stage.console(HOST)?;
     let mut guest_lines = lines.iter().rev().filter(|line| line.vm == guest.id);
     let pages = guest_lines.find_map(|line| line.line.trim().strip_prefix("balloon pages=")?.parse::<u64>().ok());
-    Ok(pages.with_context(|| format!("{} has not printed its balloon size", guest.name))? / 256)
+    Ok(pages.with_context(|| format!("{} has not printed its balloon size", guest.name))? / PAGES_PER_MIB)
 }
 
 async fn host_number(stage: &Stage, command: &str) -> Result<u64> {

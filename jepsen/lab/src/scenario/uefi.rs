@@ -19,6 +19,9 @@ use crate::machine::EMULATOR;
 use crate::nbd::{ROOT_DISK, VARIABLES};
 use crate::state::HostId;
 
+const VAR_ADDED: u8 = 0x3f;
+const VAR_IN_DELETED_TRANSITION: u8 = 0x3e;
+
 const CLIENT_HOST: HostId = HostId(1);
 const GUEST_HOSTS: [HostId; 2] = [HostId(2), HostId(3)];
 /// A variable that `efivarfs` allows writing and that no firmware reads.
@@ -169,7 +172,7 @@ fn value(image: &[u8]) -> Result<Option<char>> {
 pub(crate) fn variable<'a>(image: &'a [u8], name: &str, bytes: usize) -> Option<&'a [u8]> {
     const HEADER_BYTES: usize = 60;
     let name: Vec<u8> = name.encode_utf16().chain([0]).flat_map(u16::to_le_bytes).collect();
-    let states = [0x3f, 0x3e];
+    let states = [VAR_ADDED, VAR_IN_DELETED_TRANSITION];
     for state in states {
         let starts = image.windows(3).enumerate().filter(|(_, start)| *start == [0xaa, 0x55, state]);
         for (offset, _) in starts {

@@ -14,6 +14,11 @@ use crate::lifecycle;
 use crate::net;
 use crate::state::{HostId, LabState};
 
+const SECURITY_NONE: u8 = 1;
+const SET_ENCODINGS: u8 = 2;
+const KEY_EVENT: u8 = 4;
+const FRAMEBUFFER_UPDATE: u8 = 0;
+
 const ZRLE: i32 = 16;
 const DESKTOP_SIZE: i32 = -223;
 /// Update requests for the whole framebuffer, whatever its size.
@@ -93,7 +98,7 @@ impl Viewer {
     async fn handshake(&mut self) -> Result<()> {
         self.read::<12>().await?;
         self.to_screen.write_all(b"RFB 003.008\n").await?;
-        ensure!(self.read().await? == [1, 1], "the VNC server requires a password");
+        ensure!(self.read().await? == [1, SECURITY_NONE], "the VNC server requires a password");
         self.to_screen.write_all(&[1]).await?;
         ensure!(self.read().await? == [0; 4], "the VNC server rejected the client");
         self.to_screen.write_all(&[1]).await?;
@@ -101,7 +106,7 @@ impl Viewer {
         let mut name = vec![0; usize::from(greeting[23])];
         self.from_screen.read_exact(&mut name).await?;
         let encodings = [ZRLE, DESKTOP_SIZE].map(i32::to_be_bytes).concat();
-        self.to_screen.write_all(&[&[2, 0, 0, 2][..], &encodings, &FULL_UPDATE].concat()).await?;
+        self.to_screen.write_all(&[&[SET_ENCODINGS, 0, 0, 2][..], &encodings, &FULL_UPDATE].concat()).await?;
         self.update().await
     }
 
@@ -114,7 +119,7 @@ impl Viewer {
 
     /// Reads one update and requests the next.
     pub(crate) async fn update(&mut self) -> Result<()> {
-        let [0, _, high, low] = self.read().await? else { bail!("expected a framebuffer update") };
+        let [FRAMEBUFFER_UPDATE, _, high, low] = self.read().await? else { bail!("expected a framebuffer update") };
         let mut is_resized = false;
         for _ in 0..u16::from_be_bytes([high, low]) {
             let head: [u8; 12] = self.read().await?;
@@ -146,7 +151,7 @@ impl Viewer {
         for key in line.chars().map(u32::from).chain([RETURN_KEYSYM]) {
             for is_down in [1, 0] {
                 let [a, b, c, d] = key.to_be_bytes();
-                self.to_screen.write_all(&[4, is_down, 0, 0, a, b, c, d]).await?;
+                self.to_screen.write_all(&[KEY_EVENT, is_down, 0, 0, a, b, c, d]).await?;
             }
             tokio::time::sleep(KEY_INTERVAL).await;
         }

@@ -25,7 +25,8 @@ impl Network {
         for packet in &state.queue {
             if packet.order > traffic.last_order && (packet.from.host == host || packet.to == host) {
                 traffic.messages += 1;
-                traffic.bytes += packet.load.summary().2 as u64;
+                let (_kind, _channel, size_bytes) = packet.load.summary();
+                traffic.bytes += size_bytes as u64;
             }
         }
         traffic.last_order = state.order;

@@ -17,6 +17,8 @@ use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Host, Liveness, Nic, ReleaseClass, State};
 
+const MAX_PORTS_IN_ERROR: usize = 10;
+
 const MAX_FORWARDS: usize = 4096;
 /// Each port is an event, and a batch must fit one log entry.
 const MAX_RANGE_PORTS: usize = 1024;
@@ -205,7 +207,9 @@ fn attach_event(context: &Context<'_>, ip: Ipv4Addr, to: &NicChoice) -> Result<F
         return reject(reasons::nic_has_floating_ip(&nic, &attached_ip));
     }
     let forwards = state.forwards_of(vm).filter(|(_, target)| target.nic == nic);
-    if let ports @ [_, ..] = &forwards.map(|(port, _)| port.to_string()).take(10).collect::<Vec<_>>()[..] {
+    if let ports @ [_, ..] =
+        &forwards.map(|(port, _)| port.to_string()).take(MAX_PORTS_IN_ERROR).collect::<Vec<_>>()[..]
+    {
         return reject(reasons::nic_has_forwards(&ports.join(", ")));
     }
     Ok(FloatingIpAttached { ip, vm, nic })

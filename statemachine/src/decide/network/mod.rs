@@ -36,6 +36,13 @@ use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{State, Vm, VmSpec};
 
+// The layout of a unique local IPv6 address (RFC 4193, section 3.1).
+const ULA_PREFIX: u128 = 0xfd << 120;
+const ULA_GLOBAL_ID_MASK: u128 = 0xff_ffff_ffff;
+const ULA_GLOBAL_ID_SHIFT: u32 = 80;
+const ULA_SUBNET_ID_SHIFT: u32 = 64;
+const ULA_SUBNET_PREFIX_LEN: u8 = 64;
+
 /// The highest VNI is for probes between hosts.
 const VNI_MAX: u32 = 0xff_fffe;
 pub(super) const IPV6_MIN_MTU: u16 = 1280;
@@ -197,9 +204,10 @@ fn next_vni(state: &State) -> Option<u32> {
 /// transit slot, which no other network has.
 fn ipv6_subnet(state: &State, vni: u32) -> Ipv6Net {
     let site = state.site.as_ref().map(|site| site.id).unwrap_or_default();
-    let global_id = site.0.as_u128() & 0xff_ffff_ffff;
-    let prefix = 0xfd << 120 | global_id << 80 | u128::from(vni % Network::TRANSIT_SLOTS) << 64;
-    Ipv6Net::new_assert(Ipv6Addr::from_bits(prefix), 64)
+    let global_id = site.0.as_u128() & ULA_GLOBAL_ID_MASK;
+    let prefix =
+        ULA_PREFIX | global_id << ULA_GLOBAL_ID_SHIFT | u128::from(vni % Network::TRANSIT_SLOTS) << ULA_SUBNET_ID_SHIFT;
+    Ipv6Net::new_assert(Ipv6Addr::from_bits(prefix), ULA_SUBNET_PREFIX_LEN)
 }
 
 fn with_settings(state: &State, base: &Network, settings: &NetworkSettings) -> Result<Network, Rejection> {

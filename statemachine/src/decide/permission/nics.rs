@@ -8,6 +8,8 @@ use crate::state::{NetworkKey, Nic, Roles, Scope, State, UserRole};
 
 use super::isolation::Checked;
 
+const NO_RATE_LIMITS: [u32; 2] = [0, 0];
+
 /// For the NICs of a VM in an isolated project.
 pub(super) struct NicRules<'a> {
     pub(super) state: &'a State,
@@ -66,7 +68,7 @@ impl NicRules<'_> {
             || !added_shared_groups.is_empty()
             || required_group.is_some() && !added_groups.is_empty();
         // The admins of an isolated cluster could set limits before projects existed.
-        let sets_limit = is_explicit_project && rates(nic) != rates(old) && rates(nic) != [0, 0];
+        let sets_limit = is_explicit_project && rates(nic) != rates(old) && rates(nic) != NO_RATE_LIMITS;
         if widens_access || sets_limit {
             self.require(UserRole::Admin, nic)?;
         } else if before.is_none() && !(is_explicit_project && nic.is_on_network()) {
@@ -110,7 +112,7 @@ impl NicRules<'_> {
 
     fn is_restricted(&self, nic: &Nic) -> bool {
         self.is_stricter(nic, self.state.options_of_profile(&nic.network, Nic::DEFAULT_PROFILE))
-            || rates(nic) != [0, 0]
+            || rates(nic) != NO_RATE_LIMITS
             || self.has_site_filter(nic)
             || !self.denying_groups(nic).is_empty()
     }

@@ -6,6 +6,8 @@ use crate::reasons;
 use crate::storage::ceph::is_msgr2;
 use crate::storage::{CephAccess, DomainPlace};
 
+const MAX_NAME_BYTES: usize = 128;
+
 const MONITORS_MAX: usize = 16;
 
 pub(super) fn check_cephfs(ceph: &CephAccess, file_system: &str, path: &str) -> RuleResult {
@@ -49,7 +51,7 @@ fn check_access(ceph: &CephAccess) -> RuleResult {
 
 fn check_name(field: &str, name: &str) -> RuleResult {
     let has_valid_chars = name.chars().all(|character| character.is_ascii_alphanumeric() || ".-_".contains(character));
-    match has_valid_chars && (1..=128).contains(&name.len()) && !name.starts_with('-') {
+    match has_valid_chars && (1..=MAX_NAME_BYTES).contains(&name.len()) && !name.starts_with('-') {
         true => Ok(()),
         false => Err(validate::invalid(field, reasons::CEPH_NAME_INVALID)),
     }

@@ -19,6 +19,9 @@ use crate::storage::{
     JobStep, MIB, NewVolume, Source, StepEffect, StoredDisk, StoredVolume, Task, format_size,
 };
 
+const SECTOR_BYTES: u64 = 512;
+const SHA256_HEX_DIGITS: usize = 64;
+
 pub(super) fn create(draft: &mut Draft<'_>, new_disk: &NewDisk, from: &DiskOrigin) -> RuleResult {
     let name = new_name(EntityKind::Disk, &new_disk.name, |name| draft.state.disk_names.get(name).is_some())?;
     let (content, source_domain) = match from {
@@ -51,7 +54,9 @@ pub(super) fn create(draft: &mut Draft<'_>, new_disk: &NewDisk, from: &DiskOrigi
     }
     let bytes = match new_disk.bytes {
         // Padding would change the checksum of the image.
-        Some(bytes @ 1..=StoredDisk::MAX_BYTES) if *from == DiskOrigin::BlankIso => bytes.next_multiple_of(512),
+        Some(bytes @ 1..=StoredDisk::MAX_BYTES) if *from == DiskOrigin::BlankIso => {
+            bytes.next_multiple_of(SECTOR_BYTES)
+        }
         bytes => bytes.map(rounded_size).transpose()?.unwrap_or(0),
     };
     let volume = NewVolume { disk, domain, allocation, bytes, source: Source::Zeros };
@@ -111,11 +116,9 @@ fn upload(name: &str, volume: NewVolume, image: &Image) -> RuleResult<JobRequest
     if !(1..=StoredDisk::MAX_BYTES).contains(&image.bytes) {
         return Err(validate::invalid("image", reasons::image_size_invalid(&format_size(StoredDisk::MAX_BYTES))));
     }
-    if image
-        .sha256
-        .as_ref()
-        .is_some_and(|checksum| checksum.len() != 64 || !checksum.bytes().all(|digit| digit.is_ascii_hexdigit()))
-    {
+    if image.sha256.as_ref().is_some_and(|checksum| {
+        checksum.len() != SHA256_HEX_DIGITS || !checksum.bytes().all(|digit| digit.is_ascii_hexdigit())
+    }) {
         return Err(validate::invalid("sha256", reasons::SHA256_INVALID));
     }
     let upload_volume =

@@ -26,6 +26,9 @@ use crate::storage::{
     disks_of, extents, own_disks_of,
 };
 
+const DEFAULT_WARNING_PERCENT: u8 = 10;
+const MAX_ARGUMENT_BYTES: usize = 255;
+
 /// One local domain for each host of a full site, and as many again.
 const DOMAINS_MAX: usize = 1000;
 const LUNS_MAX: usize = 64;
@@ -59,7 +62,7 @@ pub(super) fn add(
         phase: DomainPhase::Uninitialized,
         layout: BlockLayout::default(),
         required: place.only_host().is_none(),
-        warning_percent: 10,
+        warning_percent: DEFAULT_WARNING_PERCENT,
         critical_bytes: None,
     };
     draft.emit(DomainDefined { domain, definition });
@@ -425,7 +428,7 @@ pub(super) fn check_nfs(export: &str, version: Option<&str>) -> RuleResult {
 fn check_argument(field: &str, text: &str) -> RuleResult {
     let has_valid_chars =
         text.chars().all(|character| character.is_ascii_alphanumeric() || ".-_:[]@".contains(character));
-    match has_valid_chars && (1..=255).contains(&text.len()) && !text.starts_with('-') {
+    match has_valid_chars && (1..=MAX_ARGUMENT_BYTES).contains(&text.len()) && !text.starts_with('-') {
         true => Ok(()),
         false => Err(validate::invalid(field, reasons::STORAGE_ARGUMENT_INVALID)),
     }

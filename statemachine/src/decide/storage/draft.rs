@@ -17,6 +17,8 @@ use crate::storage::{
     DiskId, Domain, DomainId, Snapshot, SnapshotId, StoredDisk, StoredVolume, Template, TemplateId, VolumeId,
 };
 
+const NUMBER_SUFFIX_CHARS: usize = 8;
+
 pub(super) struct Draft<'a> {
     pub(super) base: &'a Context<'a>,
     pub(super) state: State,
@@ -131,7 +133,8 @@ pub(super) fn free_name(preferred: &str, is_taken: impl Fn(&str) -> bool) -> Str
         |name: &String| new_name(EntityKind::Disk, name, &is_taken).is_ok_and(|normalized| normalized == *name);
     let sanitize =
         |character: char| if character.is_alphanumeric() || "._+".contains(character) { character } else { '-' };
-    let stem: String = names::normal(preferred).chars().take(names::VM_MAX - 8).map(sanitize).collect();
+    let stem: String =
+        names::normal(preferred).chars().take(names::VM_MAX - NUMBER_SUFFIX_CHARS).map(sanitize).collect();
     let stem = names::vm(&stem).unwrap_or_else(|_| "unnamed".to_owned());
     let numbered = (2..).map(|number: u32| format!("{stem}-{number}"));
     [preferred.to_owned(), stem.clone()].into_iter().chain(numbered).find(is_free).unwrap_or_default()

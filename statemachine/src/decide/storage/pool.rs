@@ -15,6 +15,8 @@ use crate::rejection::EntityKind;
 use crate::state::{Created, Desired, Principal, Scope, State, UserRole, VmSpec};
 use crate::storage::{DiskId, JobKind, PoolMember, StepEffect, VmPool, background_tasks, own_disks_of};
 
+const MEMBER_SUFFIX_CHARS: usize = 6;
+
 const POOLS_MAX: usize = 500;
 
 /// Reducing the size deletes no VM. After a template change, each stateless VM is reset to the new template when it
@@ -40,7 +42,7 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
     if pool.size > VmPool::MAX_SIZE || pool.prestarted > pool.size {
         return Err(validate::invalid("size", reasons::pool_size_invalid(&VmPool::MAX_SIZE)));
     }
-    if name.chars().count() > names::VM_MAX - 6 {
+    if name.chars().count() > names::VM_MAX - MEMBER_SUFFIX_CHARS {
         return Err(validate::invalid("pool name", reasons::POOL_NAME_TOO_LONG));
     }
     match draft.state.pools.get(&name) {

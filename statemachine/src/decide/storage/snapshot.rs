@@ -19,6 +19,9 @@ use crate::storage::{
     SnapshotSchedule, Source, StepEffect, VolumeId, own_disks_of, without_excluded_disks,
 };
 
+const MEMORY_OVERHEAD_DIVISOR: u64 = 32;
+const FIXED_OVERHEAD_MIB: u64 = 96;
+
 /// The most scheduled snapshots to retain. Leaves space in the backing chain for the next one, and for some manual
 /// ones.
 const MAX_KEPT_SNAPSHOTS: u8 = 24;
@@ -113,7 +116,7 @@ fn take(
         let why = reasons::memory_snapshot_vm_not_running(&vm.name);
         let mib = spec.ok_or_else(|| wrong_state(&vm, why))?.memory_mib;
         // Includes the framing of the memory pages, the framebuffer and the device state.
-        let bytes = (mib + mib / 32 + 96) * MIB;
+        let bytes = (mib + mib / MEMORY_OVERHEAD_DIVISOR + FIXED_OVERHEAD_MIB) * MIB;
         volumes.push(NewVolume { allocation: Allocation::Sparse, bytes, source: Source::Memory, ..volumes[0] });
     }
     let disk_to_merge = disks.first().copied().filter(|_| job_request.0.live);

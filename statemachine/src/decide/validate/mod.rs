@@ -20,6 +20,9 @@ use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::Capacity;
 
+const MAX_HOST_THREADS: u32 = 4096;
+const MAX_HOST_MEMORY_MIB: u64 = 64 << 20;
+
 const PATH_MAX: usize = 1024;
 /// virtio-blk GET_ID returns 20 bytes.
 pub(in crate::decide) const DISK_ID_MAX: usize = 20;
@@ -86,10 +89,10 @@ pub(in crate::decide) fn address(address: &str) -> Result<(), Rejection> {
 }
 
 pub(in crate::decide) fn capacity(capacity: &Capacity) -> Result<(), Rejection> {
-    if capacity.cpu_threads == 0 || capacity.cpu_threads > 4096 {
+    if capacity.cpu_threads == 0 || capacity.cpu_threads > MAX_HOST_THREADS {
         return Err(invalid("capacity", reasons::HOST_THREADS_OUT_OF_RANGE));
     }
-    if capacity.memory_mib > 64 << 20 {
+    if capacity.memory_mib > MAX_HOST_MEMORY_MIB {
         return Err(invalid("capacity", reasons::HOST_MEMORY_TOO_LARGE));
     }
     Ok(())

@@ -14,6 +14,10 @@ use super::planner::{Place, Planner, Rule, kind_label};
 use super::site::name_of;
 use crate::inventory::{Inventory, put};
 
+const OPERATOR_RANK: u8 = 2;
+
+const VM_PERMIT_IDS: [std::ops::RangeInclusive<u16>; 2] = [2..=15, 17..=23];
+
 /// The engine lists an inherited permission as if it were on the object itself. So each kind precedes those that inherit
 /// from it, and a permission belongs to the first object that lists it.
 const PERMISSION_OBJECT_KINDS: [(&str, &str); 11] = [
@@ -159,16 +163,20 @@ pub(super) fn permissions(planner: &mut Planner<'_>) {
     let has_other_vms = planner.site.all("vm").iter().any(|it| !is_imported(it.id()) && !scaffolds.contains(it.id()));
     let mut highest_roles = BTreeMap::new();
     for (role, grant) in role_grants {
-        let holder = if grant.permission["user"].is_null() { ("group", "groups") } else { ("user", "users") };
-        let holder_id = grant.permission[holder.0].id();
-        let holder_name =
-            if holder_id == EVERYONE { "Everyone".into() } else { name_of(holder.0, source.find(holder.1, holder_id)) };
+        let (holder_kind, holder_collection) =
+            if grant.permission["user"].is_null() { ("group", "groups") } else { ("user", "users") };
+        let holder_id = grant.permission[holder_kind].id();
+        let holder_name = if holder_id == EVERYONE {
+            "Everyone".into()
+        } else {
+            name_of(holder_kind, source.find(holder_collection, holder_id))
+        };
         let object_label = format!("{} {}", kind_label(grant.kind), grant.object.text("name"));
         let name = format!("{} for {holder_name} on {}", role.text("name"), object_label.trim_end());
-        let key = (holder.0, holder_id, grant.kind, grant.object.id());
+        let key = (holder_kind, holder_id, grant.kind, grant.object.id());
         planner.one(Draft::new("permission", grant.permission.id(), &name), |planner, draft| {
-            let holder_id = planner.require(draft, holder.0, holder_id)?;
-            let body = json!({holder.0: {"id": holder_id}});
+            let holder_id = planner.require(draft, holder_kind, holder_id)?;
+            let body = json!({holder_kind: {"id": holder_id}});
             permission(planner, draft, &grant, &role, body)?;
             if let Some(higher_role) =
                 highest_roles.get(&key).filter(|_| ovirt::plan::rank(&role, grant.kind).is_some())
@@ -195,7 +203,8 @@ fn note_wider_access(draft: &mut Draft, role: &Value, kind: &str) {
     }
     let rank = ovirt::plan::rank(role, kind);
     // The permits for existing VMs. Those that only create objects show no VM.
-    let is_for_vms = |permit: &Value| matches!(permit.id().parse::<u16>(), Ok(2..=15 | 17..=23));
+    let is_for_vms =
+        |permit: &Value| permit.id().parse::<u16>().is_ok_and(|id| VM_PERMIT_IDS.iter().any(|ids| ids.contains(&id)));
     let shows_vms = match role["mutable"] == "true" {
         true => role.at("permits/permit").elements().iter().any(is_for_vms),
         false => !["PowerUserRole", "VmCreator"].contains(&role.text("name")),
@@ -203,13 +212,13 @@ fn note_wider_access(draft: &mut Draft, role: &Value, kind: &str) {
     let warning = match kind {
         "system" => Some("here it also shows all hosts, users, events and VMs"),
         "data_center" | "cluster" if !shows_vms => Some("here it also shows the VMs of others"),
-        "template" if rank >= Some(2) => Some("here it also permits creating VMs in the cluster Default"),
+        "template" if rank >= Some(OPERATOR_RANK) => Some("here it also permits creating VMs in the cluster Default"),
         _ => None,
     };
     if let Some(warning) = warning {
         draft.warn(PlanResult::Changed, "role", warning);
     }
-    if rank >= Some(2) && ["system", "data_center", "cluster", "vm_pool", "vm"].contains(&kind) {
+    if rank >= Some(OPERATOR_RANK) && ["system", "data_center", "cluster", "vm_pool", "vm"].contains(&kind) {
         draft.changed("role", "", "here it also permits migration, the serial console and `quorate vm ssh`");
     }
 }

@@ -20,6 +20,12 @@ use thiserror::Error;
 use crate::args::Format;
 use crate::output::{self, Show};
 
+const EXIT_NOT_FOUND: u8 = 3;
+const EXIT_UNREACHABLE: u8 = 4;
+const EXIT_USAGE: u8 = 2;
+const EXIT_FAILURE: u8 = 1;
+const EXIT_WAIT_TIMEOUT: u8 = 5;
+
 #[derive(Debug, Error)]
 pub(crate) enum Failure {
     #[error(transparent)]
@@ -47,14 +53,14 @@ pub(crate) enum Failure {
 impl Failure {
     pub(crate) fn code(&self) -> u8 {
         match self {
-            Failure::Client(error) if error.is_not_found() => 3,
-            Failure::Client(ClientError::Problem(problem)) if names_missing_object(problem) => 3,
-            Failure::Client(ClientError::Unreachable { .. } | ClientError::Broken { .. }) => 4,
-            Failure::Client(ClientError::NotAServer { .. } | ClientError::NoServer) => 2,
-            Failure::Client(_) | Failure::Local(_) | Failure::OperationFailed(_) | Failure::Output(_) => 1,
-            Failure::Usage(_) => 2,
-            Failure::NotFound(_) => 3,
-            Failure::WaitTimeout(_) => 5,
+            Failure::Client(error) if error.is_not_found() => EXIT_NOT_FOUND,
+            Failure::Client(ClientError::Problem(problem)) if names_missing_object(problem) => EXIT_NOT_FOUND,
+            Failure::Client(ClientError::Unreachable { .. } | ClientError::Broken { .. }) => EXIT_UNREACHABLE,
+            Failure::Client(ClientError::NotAServer { .. } | ClientError::NoServer) => EXIT_USAGE,
+            Failure::Client(_) | Failure::Local(_) | Failure::OperationFailed(_) | Failure::Output(_) => EXIT_FAILURE,
+            Failure::Usage(_) => EXIT_USAGE,
+            Failure::NotFound(_) => EXIT_NOT_FOUND,
+            Failure::WaitTimeout(_) => EXIT_WAIT_TIMEOUT,
             Failure::Partial { code, .. } => *code,
         }
     }

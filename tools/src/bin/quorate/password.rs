@@ -9,6 +9,12 @@ use hostd_api::SecretText;
 use crate::exit::Failure;
 use crate::terminal::RawMode;
 
+const CTRL_C: u8 = 0x03;
+const CTRL_D: u8 = 0x04;
+const BACKSPACE: u8 = 0x08;
+const DELETE: u8 = 0x7f;
+const CTRL_U: u8 = 0x15;
+
 const MAX_BYTES: usize = 4096;
 
 /// Reads the first line of `path`, in any supported text encoding; `-` is standard input.
@@ -95,11 +101,11 @@ fn read_edited_line(keys: impl Iterator<Item = u8>) -> Option<String> {
     for key in keys.take(MAX_BYTES) {
         match key {
             b'\r' | b'\n' => return String::from_utf8(line).ok(),
-            0x03 | 0x04 => break,
-            0x08 | 0x7f => {
+            CTRL_C | CTRL_D => break,
+            BACKSPACE | DELETE => {
                 line.truncate(String::from_utf8_lossy(&line).char_indices().last().map_or(0, |(index, _)| index))
             }
-            0x15 => line.clear(),
+            CTRL_U => line.clear(),
             key => line.push(key),
         }
     }

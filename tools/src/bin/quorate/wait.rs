@@ -11,6 +11,8 @@ use crate::args::Format;
 use crate::exit::Failure;
 use crate::output;
 
+const SPINNER_INTERVAL: Duration = Duration::from_millis(120);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Most storage jobs end within milliseconds, so their polls start at this interval and back off.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -110,7 +112,7 @@ pub(crate) fn spinner(subject: &str) -> ProgressBar {
         spinner.set_style(style);
     }
     spinner.set_prefix(subject.to_owned());
-    spinner.enable_steady_tick(Duration::from_millis(120));
+    spinner.enable_steady_tick(SPINNER_INTERVAL);
     spinner
 }
 

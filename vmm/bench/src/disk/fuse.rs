@@ -10,6 +10,13 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
+const OPCODE_OFFSET: usize = 4;
+const UNIQUE_OFFSET: usize = 8;
+const NODE_ID_OFFSET: usize = 16;
+const WRITE_IN_BYTES: usize = 40;
+const FUSE_MAJOR: u32 = 7;
+const FUSE_MINOR: u32 = 38;
+
 const MAX_WRITE_BYTES: u32 = 1 << 20;
 pub(crate) const MAX_REQUEST_BYTES: usize = MAX_WRITE_BYTES as usize + 4096;
 const REQUEST_HEADER_BYTES: usize = 40;
@@ -59,7 +66,8 @@ impl FileSystem {
 
     /// Executes a request from the kernel. Some requests have no response.
     pub(crate) fn handle(&mut self, request: &[u8]) -> Option<Response> {
-        let (opcode, id, node) = (u32_at(request, 4), u64_at(request, 8), u64_at(request, 16));
+        let (opcode, id, node) =
+            (u32_at(request, OPCODE_OFFSET), u64_at(request, UNIQUE_OFFSET), u64_at(request, NODE_ID_OFFSET));
         if matches!(opcode, FUSE_FORGET | FUSE_BATCH_FORGET | FUSE_INTERRUPT) {
             return None;
         }
@@ -82,8 +90,11 @@ impl FileSystem {
             FUSE_INIT => {
                 // The background limit and the congestion threshold share a word.
                 let (background, max_pages) = (MAX_BACKGROUND_REQUESTS * 0x1_0001, MAX_WRITE_BYTES / 4096);
-                Ok([u32s_to_bytes(&[7, 38, 0, INIT_FLAGS, background, MAX_WRITE_BYTES, 1, max_pages]), vec![0; 32]]
-                    .concat())
+                Ok([
+                    u32s_to_bytes(&[FUSE_MAJOR, FUSE_MINOR, 0, INIT_FLAGS, background, MAX_WRITE_BYTES, 1, max_pages]),
+                    vec![0; 32],
+                ]
+                .concat())
             }
             FUSE_LOOKUP => {
                 let path = self.path(node).join(OsStr::from_bytes(body.strip_suffix(b"\0").unwrap_or(body)));
@@ -110,7 +121,7 @@ impl FileSystem {
                 Ok(data)
             }
             FUSE_WRITE => {
-                file()?.write_all_at(&body[40..], u64_at(body, 8))?;
+                file()?.write_all_at(&body[WRITE_IN_BYTES..], u64_at(body, 8))?;
                 Ok(u32s_to_bytes(&[u32_at(body, 16), 0]))
             }
             FUSE_FALLOCATE => {

@@ -3,6 +3,22 @@
 use super::ImageError;
 use std::path::Path;
 
+const VERSION_OFFSET: u64 = 4;
+const BACKING_FILE_OFFSET: u64 = 8;
+const BACKING_FILE_SIZE_OFFSET: u64 = 16;
+const CLUSTER_BITS_OFFSET: u64 = 20;
+const SIZE_OFFSET: u64 = 24;
+const CRYPT_METHOD_OFFSET: u64 = 32;
+const L1_SIZE_OFFSET: u64 = 36;
+const L1_TABLE_OFFSET: u64 = 40;
+const REFCOUNT_TABLE_OFFSET: u64 = 48;
+const REFCOUNT_TABLE_CLUSTERS_OFFSET: u64 = 56;
+const SNAPSHOT_COUNT_OFFSET: u64 = 60;
+const INCOMPATIBLE_FEATURES_OFFSET: u64 = 72;
+const REFCOUNT_ORDER_OFFSET: u64 = 96;
+const HEADER_LENGTH_OFFSET: u64 = 100;
+const V2_REFCOUNT_ORDER: u32 = 4;
+
 /// The first bytes of an image.
 pub const MAGIC: [u8; 4] = *b"QFI\xfb";
 const SECTOR_BYTES: u64 = 512;
@@ -102,18 +118,18 @@ impl Reader<'_> {
     }
 
     fn header(&self) -> Result<Header, ImageError> {
-        let version = self.u32(4)?;
+        let version = self.u32(VERSION_OFFSET)?;
         if !matches!(version, 2 | 3) {
             return Err(self.unsupported(format!("qcow2 version {version}")));
         }
-        let cluster_bits = self.u32(20)?;
+        let cluster_bits = self.u32(CLUSTER_BITS_OFFSET)?;
         if !(MIN_CLUSTER_BITS..=MAX_CLUSTER_BITS).contains(&cluster_bits) {
             return Err(self.malformed(format!("invalid cluster size of 2^{cluster_bits} bytes")));
         }
-        if self.u32(32)? != 0 {
+        if self.u32(CRYPT_METHOD_OFFSET)? != 0 {
             return Err(self.unsupported("encryption"));
         }
-        if self.u32(60)? > MAX_SNAPSHOTS {
+        if self.u32(SNAPSHOT_COUNT_OFFSET)? > MAX_SNAPSHOTS {
             return Err(self.malformed("too many snapshots"));
         }
         let (refcount_order, header_bytes) = self.version_3_fields(version, cluster_bits)?;
@@ -121,11 +137,11 @@ impl Reader<'_> {
         let header = Header {
             version,
             cluster_bits,
-            size: self.u64(24)?,
-            l1_offset: self.u64(40)?,
-            l1_entries: u64::from(self.u32(36)?),
-            reftable_offset: self.u64(48)?,
-            reftable_clusters: u64::from(self.u32(56)?),
+            size: self.u64(SIZE_OFFSET)?,
+            l1_offset: self.u64(L1_TABLE_OFFSET)?,
+            l1_entries: u64::from(self.u32(L1_SIZE_OFFSET)?),
+            reftable_offset: self.u64(REFCOUNT_TABLE_OFFSET)?,
+            reftable_clusters: u64::from(self.u32(REFCOUNT_TABLE_CLUSTERS_OFFSET)?),
             refcount_order,
             backing_name: self.backing_name(cluster_bits)?,
             backing_format,
@@ -137,9 +153,9 @@ impl Reader<'_> {
     /// The width of refcounts and the length of the header.
     fn version_3_fields(&self, version: u32, cluster_bits: u32) -> Result<(u32, u32), ImageError> {
         if version == 2 {
-            return Ok((4, V2_HEADER_BYTES as u32));
+            return Ok((V2_REFCOUNT_ORDER, V2_HEADER_BYTES as u32));
         }
-        let incompatible = self.u64(72)?;
+        let incompatible = self.u64(INCOMPATIBLE_FEATURES_OFFSET)?;
         if incompatible & INCOMPAT_DIRTY != 0 {
             let reason = "it was not closed cleanly, so its reference counts may be wrong".to_owned();
             return Err(ImageError::Damaged { path: self.path.to_owned(), what: reason });
@@ -155,11 +171,11 @@ impl Reader<'_> {
             let reason = feature_names.collect::<Vec<_>>().join(", ");
             return Err(self.unsupported(format!("incompatible features {incompatible:#x} ({reason})")));
         }
-        let refcount_order = self.u32(96)?;
+        let refcount_order = self.u32(REFCOUNT_ORDER_OFFSET)?;
         if refcount_order > MAX_REFCOUNT_ORDER {
             return Err(self.malformed(format!("invalid refcount width of 2^{refcount_order} bits")));
         }
-        let header_bytes = self.u32(100)?;
+        let header_bytes = self.u32(HEADER_LENGTH_OFFSET)?;
         let fits = header_bytes >= V3_HEADER_BYTES as u32 && u64::from(header_bytes) <= 1 << cluster_bits;
         if !fits || !header_bytes.is_multiple_of(8) {
             return Err(self.malformed(format!("invalid header length of {header_bytes} bytes")));
@@ -202,7 +218,7 @@ impl Reader<'_> {
     }
 
     fn backing_name(&self, cluster_bits: u32) -> Result<Option<String>, ImageError> {
-        let (offset, len) = (self.u64(8)?, self.u32(16)?);
+        let (offset, len) = (self.u64(BACKING_FILE_OFFSET)?, self.u32(BACKING_FILE_SIZE_OFFSET)?);
         if offset == 0 {
             return Ok(None);
         }

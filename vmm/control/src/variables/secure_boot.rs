@@ -2,6 +2,11 @@
 
 use uuid::Uuid;
 
+const NAME_SIZE_OFFSET: usize = 36;
+const DATA_SIZE_OFFSET: usize = 40;
+const STATE_OFFSET: usize = 2;
+const VENDOR_GUID_OFFSET: usize = 44;
+
 /// After the headers of the firmware volume and of the store.
 const FIRST_VARIABLE_OFFSET: usize = 0x64;
 /// Size of `AUTHENTICATED_VARIABLE_HEADER`.
@@ -25,10 +30,10 @@ fn value<'a>(image: &'a [u8], (vendor, name): (Uuid, &str)) -> Option<&'a [u8]> 
     let (mut offset, mut newest) = (FIRST_VARIABLE_OFFSET, None);
     while let Some(header) = image.get(offset..offset + HEADER_BYTES).filter(|header| header.starts_with(&START_ID)) {
         let length = |offset: usize| u32::from_le_bytes(std::array::from_fn(|byte| header[offset + byte])) as usize;
-        let data_start = offset + HEADER_BYTES + length(36);
-        let end = data_start + length(40);
-        if VALID_STATES.contains(&header[2])
-            && header[44..] == vendor.to_bytes_le()
+        let data_start = offset + HEADER_BYTES + length(NAME_SIZE_OFFSET);
+        let end = data_start + length(DATA_SIZE_OFFSET);
+        if VALID_STATES.contains(&header[STATE_OFFSET])
+            && header[VENDOR_GUID_OFFSET..] == vendor.to_bytes_le()
             && image.get(offset + HEADER_BYTES..data_start) == Some(name.as_slice())
         {
             newest = image.get(data_start..end);

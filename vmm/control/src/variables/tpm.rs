@@ -12,6 +12,10 @@ use std::os::unix::fs::FileExt;
 
 use super::{FILE_BYTES, VariablesError, length, read_at, sum};
 
+const GENERATION_OFFSET: usize = 8;
+const LENGTH_OFFSET: usize = 16;
+const CHECKSUM_OFFSET: usize = 24;
+
 const MAGIC: &[u8; 8] = b"QUORTPM2";
 const HEADER_BYTES: usize = 32;
 const SLOT_BYTES: u64 = 256 << 10;
@@ -38,13 +42,13 @@ fn read(file: &File, slot_index: u64) -> io::Result<Copy> {
         return Ok(Copy::Blank);
     }
     let field = |offset: usize| u64::from_le_bytes(std::array::from_fn(|byte| header[offset + byte]));
-    let (generation, bytes) = (field(8), field(16));
+    let (generation, bytes) = (field(GENERATION_OFFSET), field(LENGTH_OFFSET));
     if bytes > MAX_TPM_BYTES as u64 || generation % 2 != slot_index || generation == u64::MAX {
         return Ok(Copy::Damaged);
     }
     let mut content = vec![0; bytes as usize];
     read_at(file, slot_offset(slot_index) + HEADER_BYTES as u64, &mut content)?;
-    Ok(match sum(&content, generation) == field(24) {
+    Ok(match sum(&content, generation) == field(CHECKSUM_OFFSET) {
         true => Copy::Valid(generation, content),
         false => Copy::Damaged,
     })

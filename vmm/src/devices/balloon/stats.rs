@@ -3,6 +3,19 @@
 
 use vmm_control::balloon::GuestMemoryStats;
 
+const TAG_SWAP_IN: u16 = 0;
+const TAG_SWAP_OUT: u16 = 1;
+const TAG_MAJOR_FAULTS: u16 = 2;
+const TAG_MINOR_FAULTS: u16 = 3;
+const TAG_FREE: u16 = 4;
+const TAG_TOTAL: u16 = 5;
+const TAG_AVAILABLE: u16 = 6;
+const TAG_CACHES: u16 = 7;
+const TAG_HUGETLB_ALLOCATIONS: u16 = 8;
+const TAG_HUGETLB_FAILURES: u16 = 9;
+const TAG_OOM_KILLS: u16 = 10;
+const TAG_ALLOCATION_STALLS: u16 = 11;
+
 const PAIR_BYTES: usize = 10;
 /// Maximum pairs decoded. There are 16 tags.
 const MAX_PAIRS: usize = 64;
@@ -21,18 +34,18 @@ pub fn decode(bytes: &[u8]) -> GuestMemoryStats {
         bytes.copy_from_slice(value);
         let value = Some(u64::from_le_bytes(bytes)).filter(|value| *value != UNKNOWN_VALUE);
         let field = match tag {
-            0 => &mut stats.swap_in_bytes,
-            1 => &mut stats.swap_out_bytes,
-            2 => &mut stats.major_faults,
-            3 => &mut stats.minor_faults,
-            4 => &mut stats.free_bytes,
-            5 => &mut stats.total_bytes,
-            6 => &mut stats.available_bytes,
-            7 => &mut stats.disk_caches_bytes,
-            8 => &mut stats.hugetlb_allocations,
-            9 => &mut stats.hugetlb_failures,
-            10 => &mut stats.oom_kills,
-            11 => &mut stats.allocation_stalls,
+            TAG_SWAP_IN => &mut stats.swap_in_bytes,
+            TAG_SWAP_OUT => &mut stats.swap_out_bytes,
+            TAG_MAJOR_FAULTS => &mut stats.major_faults,
+            TAG_MINOR_FAULTS => &mut stats.minor_faults,
+            TAG_FREE => &mut stats.free_bytes,
+            TAG_TOTAL => &mut stats.total_bytes,
+            TAG_AVAILABLE => &mut stats.available_bytes,
+            TAG_CACHES => &mut stats.disk_caches_bytes,
+            TAG_HUGETLB_ALLOCATIONS => &mut stats.hugetlb_allocations,
+            TAG_HUGETLB_FAILURES => &mut stats.hugetlb_failures,
+            TAG_OOM_KILLS => &mut stats.oom_kills,
+            TAG_ALLOCATION_STALLS => &mut stats.allocation_stalls,
             _ => continue,
         };
         *field = value;

@@ -12,6 +12,18 @@ use vmm_control::{BackingImage, Discard, DiskBus, DiskConfig, DiskFormat, OnErro
 
 use super::disk::FileFacts;
 
+const CAPACITY_OFFSET: usize = 0;
+const SIZE_MAX_OFFSET: usize = 8;
+const SEG_MAX_OFFSET: usize = 12;
+const BLK_SIZE_OFFSET: usize = 20;
+const NUM_QUEUES_OFFSET: usize = 34;
+const MAX_DISCARD_SECTORS_OFFSET: usize = 36;
+const MAX_DISCARD_SEG_OFFSET: usize = 40;
+const DISCARD_ALIGNMENT_OFFSET: usize = 44;
+const MAX_ZEROES_SECTORS_OFFSET: usize = 48;
+const MAX_ZEROES_SEG_OFFSET: usize = 52;
+const ZEROES_MAY_UNMAP_OFFSET: usize = 56;
+
 /// Virtio counts disk space in sectors of 512 bytes, whatever the block size.
 pub const SECTOR_BYTES: u64 = 512;
 /// The size of each request queue, which is part of the machine type, and the most requests that a disk has in
@@ -156,20 +168,20 @@ impl Geometry {
     pub(super) fn config_bytes(&self, request_queues: u16) -> [u8; CONFIG_BYTES] {
         let mut bytes = [0; CONFIG_BYTES];
         let mut put = |offset: usize, value: &[u8]| bytes[offset..offset + value.len()].copy_from_slice(value);
-        put(0, &self.capacity_sectors.to_le_bytes());
-        put(8, &MAX_SEGMENT_BYTES.to_le_bytes());
-        put(12, &MAX_SEGMENTS.to_le_bytes());
-        put(20, &self.block_bytes.to_le_bytes());
-        put(34, &request_queues.to_le_bytes());
+        put(CAPACITY_OFFSET, &self.capacity_sectors.to_le_bytes());
+        put(SIZE_MAX_OFFSET, &MAX_SEGMENT_BYTES.to_le_bytes());
+        put(SEG_MAX_OFFSET, &MAX_SEGMENTS.to_le_bytes());
+        put(BLK_SIZE_OFFSET, &self.block_bytes.to_le_bytes());
+        put(NUM_QUEUES_OFFSET, &request_queues.to_le_bytes());
         if let Some(discard_bytes) = self.discard_bytes {
-            put(36, &MAX_DISCARD_SECTORS.to_le_bytes());
-            put(40, &1u32.to_le_bytes());
-            put(44, &(discard_bytes / SECTOR_BYTES as u32).to_le_bytes());
+            put(MAX_DISCARD_SECTORS_OFFSET, &MAX_DISCARD_SECTORS.to_le_bytes());
+            put(MAX_DISCARD_SEG_OFFSET, &1u32.to_le_bytes());
+            put(DISCARD_ALIGNMENT_OFFSET, &(discard_bytes / SECTOR_BYTES as u32).to_le_bytes());
         }
         if !self.read_only {
-            put(48, &MAX_ZERO_SECTORS.to_le_bytes());
-            put(52, &1u32.to_le_bytes());
-            put(56, &[u8::from(self.discard_bytes.is_some())]);
+            put(MAX_ZEROES_SECTORS_OFFSET, &MAX_ZERO_SECTORS.to_le_bytes());
+            put(MAX_ZEROES_SEG_OFFSET, &1u32.to_le_bytes());
+            put(ZEROES_MAY_UNMAP_OFFSET, &[u8::from(self.discard_bytes.is_some())]);
         }
         bytes
     }

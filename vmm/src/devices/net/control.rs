@@ -12,6 +12,16 @@ use virtio_bindings::virtio_net::{
 
 use super::config::Offloads;
 
+const RX_PROMISC: u8 = 0;
+const RX_ALLMULTI: u8 = 1;
+const MAC_TABLE_SET: u8 = 0;
+const MAC_ADDR_SET: u8 = 1;
+const VLAN_ADD: u8 = 0;
+const VLAN_DEL: u8 = 1;
+const ANNOUNCE_ACK: u8 = 0;
+const MQ_PAIRS_SET: u8 = 0;
+const OFFLOADS_SET: u8 = 0;
+
 pub(super) const MAX_PAIRS: u16 = vmm_control::config::MAX_NIC_QUEUE_PAIRS;
 const CONTROL_FEATURES: u64 = 1 << VIRTIO_NET_F_CTRL_VQ
     | 1 << VIRTIO_NET_F_CTRL_RX
@@ -79,28 +89,28 @@ impl ControlState {
         let has_feature = |bit: u32| features & 1 << bit != 0;
         match *request {
             // Promiscuous and all-multicast mode.
-            [CLASS_RX, 0 | 1, _] => return has_feature(VIRTIO_NET_F_CTRL_RX),
+            [CLASS_RX, RX_PROMISC | RX_ALLMULTI, _] => return has_feature(VIRTIO_NET_F_CTRL_RX),
             // The unicast table, then the multicast table.
-            [CLASS_MAC, 0, ref tables @ ..] => {
+            [CLASS_MAC, MAC_TABLE_SET, ref tables @ ..] => {
                 let rest = skip_mac_table(tables).and_then(skip_mac_table);
                 return has_feature(VIRTIO_NET_F_CTRL_RX) && rest.is_some_and(<[u8]>::is_empty);
             }
-            [CLASS_MAC, 1, a, b, c, d, e, f] if has_feature(VIRTIO_NET_F_CTRL_MAC_ADDR) => {
+            [CLASS_MAC, MAC_ADDR_SET, a, b, c, d, e, f] if has_feature(VIRTIO_NET_F_CTRL_MAC_ADDR) => {
                 self.mac = Some([a, b, c, d, e, f])
             }
             // Add and delete.
-            [CLASS_VLAN, 0 | 1, low, high] => {
+            [CLASS_VLAN, VLAN_ADD | VLAN_DEL, low, high] => {
                 return has_feature(VIRTIO_NET_F_CTRL_VLAN) && u16::from_le_bytes([low, high]) < VLAN_ID_COUNT;
             }
-            [CLASS_ANNOUNCE, 0] if has_feature(VIRTIO_NET_F_GUEST_ANNOUNCE) => self.announce = false,
-            [CLASS_MQ, 0, low, high] if has_feature(VIRTIO_NET_F_MQ) => {
+            [CLASS_ANNOUNCE, ANNOUNCE_ACK] if has_feature(VIRTIO_NET_F_GUEST_ANNOUNCE) => self.announce = false,
+            [CLASS_MQ, MQ_PAIRS_SET, low, high] if has_feature(VIRTIO_NET_F_MQ) => {
                 let pairs = u16::from_le_bytes([low, high]);
                 if !(1..=max_pairs).contains(&pairs) {
                     return false;
                 }
                 self.active_pairs = pairs;
             }
-            [CLASS_OFFLOADS, 0, ref bits @ ..] if has_feature(VIRTIO_NET_F_CTRL_GUEST_OFFLOADS) => {
+            [CLASS_OFFLOADS, OFFLOADS_SET, ref bits @ ..] if has_feature(VIRTIO_NET_F_CTRL_GUEST_OFFLOADS) => {
                 match bits.try_into().map(u64::from_le_bytes) {
                     Ok(bits) if bits & !(features & GUEST_OFFLOADS) == 0 => self.offloads = Some(bits),
                     _ => return false,

@@ -23,6 +23,9 @@ use crate::virtio::chain::ChainError;
 use crate::virtio::device::QueuePosition;
 use crate::virtio::{Activation, DeviceQueue, QueueError, VirtioInterrupt};
 
+const FIRST_ANNOUNCE_DELAY_MS: u64 = 50;
+const ANNOUNCE_DELAY_STEP_MS: u64 = 100;
+
 /// The number of announcement requests after a restore, because frames are lost while ports come up.
 pub(super) const ANNOUNCE_ROUNDS: u8 = 5;
 const REQUESTS_PER_PASS: usize = 16;
@@ -204,7 +207,8 @@ impl Multiqueue {
         (state.announce, state.announce_rounds) = (true, remaining_rounds);
         drop(state);
         let round = u64::from(ANNOUNCE_ROUNDS.saturating_sub(remaining_rounds + 1));
-        self.next_announcement = (remaining_rounds > 0).then(|| now + Duration::from_millis(50 + 100 * round));
+        self.next_announcement = (remaining_rounds > 0)
+            .then(|| now + Duration::from_millis(FIRST_ANNOUNCE_DELAY_MS + ANNOUNCE_DELAY_STEP_MS * round));
         self.interrupt.config_changed();
     }
 }

@@ -8,6 +8,10 @@ use super::scancode::{MAX_RELEASE_BYTES, Set, pause, sent};
 use super::{InvalidPs2State, reply};
 use crate::vnc::input::{Leds, Scancode};
 
+const LED_SCROLL_LOCK: u8 = 1;
+const LED_NUM_LOCK: u8 = 2;
+const LED_CAPS_LOCK: u8 = 4;
+
 /// The scan code buffer size. A user types only a few keys before a busy guest reads them, but automated input sends
 /// more.
 pub const QUEUE_BYTES: usize = 256;
@@ -165,7 +169,11 @@ impl Keyboard {
     fn finish(&mut self, command: u8, value: u8) {
         match (command, value) {
             (command::SET_LEDS, _) => {
-                self.leds = Leds { scroll: value & 1 != 0, num: value & 2 != 0, caps: value & 4 != 0 };
+                self.leds = Leds {
+                    scroll: value & LED_SCROLL_LOCK != 0,
+                    num: value & LED_NUM_LOCK != 0,
+                    caps: value & LED_CAPS_LOCK != 0,
+                };
             }
             (command::SCAN_CODE_SET, 0) => {
                 let set = if self.set == Set::One { 1 } else { 2 };

@@ -10,6 +10,11 @@ use serde::{Deserialize, Serialize};
 use super::{InvalidPs2State, reply};
 use crate::vnc::input::{Buttons, PointerEvent};
 
+const PACKET_ALWAYS_ONE: u8 = 0x08;
+const PACKET_X_SIGN: u8 = 0x10;
+const PACKET_Y_SIGN: u8 = 0x20;
+const MAX_WHEEL_DELTA: i32 = 7;
+
 /// Maximum queued motions, one per button change.
 const MAX_QUEUED_MOTIONS: usize = 32;
 const MAX_REPLY_BYTES: usize = 16;
@@ -173,11 +178,15 @@ impl Mouse {
         let (x, y) =
             (motion.x.clamp(-MAX_PACKET_DELTA, MAX_PACKET_DELTA), motion.y.clamp(-MAX_PACKET_DELTA, MAX_PACKET_DELTA));
         // The wheel has four bits and a sign; drivers read eight.
-        let wheel = motion.wheel.clamp(-7, 7);
+        let wheel = motion.wheel.clamp(-MAX_WHEEL_DELTA, MAX_WHEEL_DELTA);
         self.buttons = motion.buttons;
         // In a packet up is positive.
         let sign = |value: i32, bit: u8| if value < 0 { bit } else { 0 };
-        self.sending.extend([0x08 | motion.buttons | sign(x, 0x10) | sign(-y, 0x20), x as u8, (-y) as u8]);
+        self.sending.extend([
+            PACKET_ALWAYS_ONE | motion.buttons | sign(x, PACKET_X_SIGN) | sign(-y, PACKET_Y_SIGN),
+            x as u8,
+            (-y) as u8,
+        ]);
         if self.identity == WHEEL_MOUSE {
             self.sending.push_back(wheel as u8);
         }

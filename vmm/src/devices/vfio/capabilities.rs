@@ -6,6 +6,10 @@ use crate::bus::read_registers;
 use crate::pci::config_space::{CONFIG_BYTES, register};
 use crate::pci::{express, msix};
 
+const MSI_64_BIT: u32 = 1 << 7;
+const MSI_MASKABLE: u32 = 1 << 8;
+const MSIX_TABLE_SIZE_MASK: u32 = 0x7ff;
+
 pub(super) const HEADER_BYTES: u16 = 0x40;
 pub(super) const EXTENDED_CONFIG_BYTES: u16 = 0x1000;
 pub(super) const MSIX_CAPABILITY_BYTES: u16 = 12;
@@ -43,7 +47,7 @@ pub(super) struct MsiLayout {
 impl MsiLayout {
     fn parse(config: &[u8], offset: u16) -> Self {
         let control = dword(config, offset) >> 16;
-        let (is_64_bit, is_maskable) = (control & (1 << 7) != 0, control & (1 << 8) != 0);
+        let (is_64_bit, is_maskable) = (control & MSI_64_BIT != 0, control & MSI_MASKABLE != 0);
         let data = offset + if is_64_bit { 12 } else { 8 };
         Self {
             control: offset + 2,
@@ -80,7 +84,7 @@ pub(super) struct MsixLayout {
 
 impl MsixLayout {
     fn parse(config: &[u8], offset: u16) -> Self {
-        let vectors = u64::from((dword(config, offset) >> 16) & 0x7ff) + 1;
+        let vectors = u64::from((dword(config, offset) >> 16) & MSIX_TABLE_SIZE_MASK) + 1;
         let section = |register: u16, bytes: u64| {
             let value = u64::from(dword(config, register));
             BarSection { bar: value as u8 & 7, range: value & !7..(value & !7) + bytes }

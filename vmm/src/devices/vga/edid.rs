@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::FRAMEBUFFER_BYTES;
 use crate::bus::read_registers;
 
+const DETAILED_TIMING_OFFSET: usize = 54;
+const STANDARD_TIMINGS_OFFSET: usize = 38;
+
 pub const EDID_BYTES: usize = 128;
 
 /// "QRT": three letters of five bits each.
@@ -76,12 +79,12 @@ pub fn edid() -> [u8; EDID_BYTES] {
     put(25, &[0xee, 0x91, 0xa3, 0x54, 0x4c, 0x99, 0x26, 0x0f, 0x50, 0x54]);
     put(35, &ESTABLISHED_TIMINGS);
     for (n, (width, aspect)) in STANDARD_TIMINGS.iter().enumerate() {
-        put(38 + 2 * n, &[(width / 8 - 31) as u8, *aspect]);
+        put(STANDARD_TIMINGS_OFFSET + 2 * n, &[(width / 8 - 31) as u8, *aspect]);
     }
     for (n, descriptor) in
         [&PREFERRED_TIMING, NAME_DESCRIPTOR, RANGE_LIMITS_DESCRIPTOR, DUMMY_DESCRIPTOR].into_iter().enumerate()
     {
-        put(54 + 18 * n, descriptor);
+        put(DETAILED_TIMING_OFFSET + 18 * n, descriptor);
     }
     with_checksum(block)
 }
@@ -131,7 +134,7 @@ impl MonitorSize {
         let mut block = edid();
         let mut put = |offset: usize, bytes: &[u8]| block[offset..][..bytes.len()].copy_from_slice(bytes);
         put(21, &[width_mm, height_mm].map(|mm| mm.div_ceil(10) as u8));
-        put(54, &(clock_10_khz as u16).to_le_bytes());
+        put(DETAILED_TIMING_OFFSET, &(clock_10_khz as u16).to_le_bytes());
         put(56, &twelve_bit_pair(width, BLANK_PIXELS));
         put(59, &twelve_bit_pair(height, BLANK_LINES));
         put(66, &twelve_bit_pair(width_mm, height_mm));

@@ -16,6 +16,9 @@ use crate::devices::usb::Tablet;
 use crate::memory::GuestMemory;
 use crate::vnc::input::PointerEvent;
 
+const FRAME_INDEX_MASK: u32 = 0x3fff;
+const POINTER_LOW_MASK: u32 = !0x3f;
+
 /// Bits of the command register.
 mod command {
     pub(crate) const RUN: u32 = 1 << 0;
@@ -150,7 +153,7 @@ impl Controller {
             Register::Port(number) => self.host_ports.get(&number).map_or(EMPTY_PORT, HostPort::read),
             // Only isochronous transfers use the frame index, and there are none, so it just has to advance.
             Register::FrameIndex => {
-                self.frame = (self.frame + 1) & 0x3fff;
+                self.frame = (self.frame + 1) & FRAME_INDEX_MASK;
                 self.frame
             }
             Register::Interrupter(relative) => self.interrupter.read(relative),
@@ -202,11 +205,11 @@ impl Controller {
             operational::NOTIFICATIONS => self.notifications = value & 0xffff,
             operational::COMMAND_RING if self.commands_run && value & STOP_OR_ABORT != 0 => self.commands_end = true,
             operational::COMMAND_RING if !self.commands_run => {
-                set_half(&mut self.commands.next, false, value & !0x3f);
+                set_half(&mut self.commands.next, false, value & POINTER_LOW_MASK);
                 self.commands.cycle = value & 1 != 0;
             }
             operational::COMMAND_RING_HIGH if !self.commands_run => set_half(&mut self.commands.next, true, value),
-            operational::CONTEXTS => set_half(&mut self.contexts, false, value & !0x3f),
+            operational::CONTEXTS => set_half(&mut self.contexts, false, value & POINTER_LOW_MASK),
             operational::CONTEXTS_HIGH => set_half(&mut self.contexts, true, value),
             operational::CONFIGURE => self.configure = value & 0xff,
             _ => {}
@@ -373,7 +376,7 @@ impl Controller {
         }
         let (command, events) = (self.command & command::STORED_BITS, self.events & status::ALL);
         let (port, tablet) = (self.port.checked(), self.tablet.checked()?);
-        let frame = self.frame & 0x3fff;
+        let frame = self.frame & FRAME_INDEX_MASK;
         Ok(Self { command, events, frame, interrupter, port, tablet, ..self })
     }
 

@@ -10,6 +10,8 @@ use vmm_control::config::USB_PORTS;
 use crate::devices::usb::host::Speed;
 use crate::devices::usb::host::link::DeviceLink;
 
+const LINK_STATE_MASK: u32 = 0xf;
+
 /// Ports are counted from 1.
 pub const TABLET_PORT: u8 = 1;
 pub const PORTS: u8 = 2;
@@ -88,7 +90,7 @@ impl Port {
         if value & bit::ENABLED != 0 {
             (self.is_enabled, self.link) = (false, link::POLLING);
         } else if value & bit::WRITES_LINK != 0 && self.is_enabled {
-            match value >> bit::LINK_SHIFT & 0xf {
+            match value >> bit::LINK_SHIFT & LINK_STATE_MASK {
                 link::IN_USE if self.link == link::SUSPENDED => {
                     self.link = link::IN_USE;
                     self.changed(bit::LINK_CHANGED);
@@ -108,7 +110,7 @@ impl Port {
     /// Sanitizes an untrusted saved state.
     pub fn checked(self) -> Self {
         Self {
-            link: self.link & 0xf,
+            link: self.link & LINK_STATE_MASK,
             changes: self.changes & bit::CHANGES,
             wakes: self.wakes & bit::WAKE_ENABLES,
             ..self
@@ -156,7 +158,8 @@ impl HostPort {
             return false;
         };
         let is_warm_reset = speed == Speed::Super && value & bit::WARM_RESET != 0;
-        let requests_rx_detect = value & bit::WRITES_LINK != 0 && value >> bit::LINK_SHIFT & 0xf == link::RX_DETECT;
+        let requests_rx_detect =
+            value & bit::WRITES_LINK != 0 && value >> bit::LINK_SHIFT & LINK_STATE_MASK == link::RX_DETECT;
         value |= if is_warm_reset { bit::RESET } else { 0 };
         let was_reset = self.status.write(value);
         self.status.changes |= if is_warm_reset { bit::WARM_RESET_ENDED } else { 0 };

@@ -7,6 +7,12 @@ use vm_memory::{Bytes, GuestAddress};
 
 use crate::memory::GuestMemory;
 
+const STATUS_OFFSET: u64 = 8;
+const CONTROL_OFFSET: u64 = 12;
+const TYPE_SHIFT: u32 = 10;
+const TYPE_MASK: u32 = 0x3f;
+const TRANSFER_LENGTH_MASK: u32 = 0x1_ffff;
+
 pub const TRB_BYTES: u64 = 16;
 
 /// An error that stops the controller until the driver resets it.
@@ -111,13 +117,13 @@ pub struct Trb {
 
 impl Trb {
     pub const fn new(kind: u32, parameter: u64, status: u32, control: u32) -> Self {
-        Self { parameter, status, control: kind << 10 | control }
+        Self { parameter, status, control: kind << TYPE_SHIFT | control }
     }
 
     /// Loads the TRB at `address`, if its cycle bit shows that the driver has submitted it.
     pub fn load(memory: &GuestMemory, address: u64, cycle: bool) -> Result<Option<Self>, Fault> {
         // The driver writes that word last.
-        let control_address = GuestAddress(address.wrapping_add(12));
+        let control_address = GuestAddress(address.wrapping_add(CONTROL_OFFSET));
         let control: u32 = memory.load(control_address, Ordering::Acquire).map_err(|_| Fault::NoMemory(address))?;
         let control = u32::from_le(control);
         if (control & flag::CYCLE != 0) != cycle {
@@ -131,14 +137,14 @@ impl Trb {
     /// Writes the TRB and passes it to the driver.
     pub fn store(self, memory: &GuestMemory, address: u64, cycle: bool) -> Result<(), Fault> {
         store(memory, address, &self.parameter.to_le_bytes())?;
-        store(memory, address.wrapping_add(8), &self.status.to_le_bytes())?;
+        store(memory, address.wrapping_add(STATUS_OFFSET), &self.status.to_le_bytes())?;
         let control = (self.control & !flag::CYCLE | u32::from(cycle)).to_le();
-        let control_address = GuestAddress(address.wrapping_add(12));
+        let control_address = GuestAddress(address.wrapping_add(CONTROL_OFFSET));
         memory.store(control, control_address, Ordering::Release).map_err(|_| Fault::NoMemory(address))
     }
 
     pub fn kind(self) -> u32 {
-        self.control >> 10 & 0x3f
+        self.control >> TYPE_SHIFT & TYPE_MASK
     }
 
     pub fn has(self, flag: u32) -> bool {
@@ -157,6 +163,6 @@ impl Trb {
 
     /// The length of the TRB's data buffer. Only Normal and Data Stage TRBs have one.
     pub fn buffer_bytes(self) -> Option<u32> {
-        matches!(self.kind(), kind::NORMAL | kind::DATA_STAGE).then_some(self.status & 0x1_ffff)
+        matches!(self.kind(), kind::NORMAL | kind::DATA_STAGE).then_some(self.status & TRANSFER_LENGTH_MASK)
     }
 }

@@ -37,6 +37,8 @@ use crate::cluster::Cluster;
 use crate::lease::clock::Boottime;
 use crate::lease::record::ConfirmedGrant;
 
+const REPORT_QUEUE_CAPACITY: usize = 4;
+
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// Capacity of the loop's queues for guest events and work results.
 const QUEUE_CAPACITY: usize = 1024;
@@ -89,7 +91,7 @@ impl Reconciler {
     pub async fn run(self, discovered: Discovered) {
         let (events, mut event_rx) = mpsc::channel(QUEUE_CAPACITY);
         let (work_results, mut work_rx) = mpsc::channel(QUEUE_CAPACITY);
-        let (report_results, mut report_rx) = mpsc::channel(4);
+        let (report_results, mut report_rx) = mpsc::channel(REPORT_QUEUE_CAPACITY);
         let boot = self.facts.borrow().boot;
         let mut vms_with_files: BTreeSet<VmId> = discovered.marked.iter().map(|(vm, _)| *vm).collect();
         vms_with_files.extend(discovered.found.iter().map(|(vm, _)| *vm));

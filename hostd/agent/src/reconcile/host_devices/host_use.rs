@@ -9,6 +9,18 @@ use statemachine::{HostId, State};
 
 use super::system::{System, has_vfio_driver, link_name, list, read, read_count, read_hex};
 
+use std::ops::RangeInclusive;
+
+/// PCI base class and subclass codes.
+const CHIPSET_CLASSES: [RangeInclusive<u32>; 3] = [MEMORY_CONTROLLERS, BRIDGES, SYSTEM_PERIPHERALS];
+const MEMORY_CONTROLLERS: RangeInclusive<u32> = 0x0500..=0x05ff;
+const BRIDGES: RangeInclusive<u32> = 0x0600..=0x06ff;
+const SYSTEM_PERIPHERALS: RangeInclusive<u32> = 0x0800..=0x08ff;
+const SMBUS: u32 = 0x0c05;
+const IPMI: u32 = 0x0c07;
+const OTHER_SERIAL_BUS: u32 = 0x0c80;
+const PERFORMANCE_COUNTERS: u32 = 0x1101;
+
 /// What the site's configuration needs from a host, which the kernel may not show as in use.
 #[derive(Debug, Default)]
 pub(super) struct SiteNeeds {
@@ -90,7 +102,10 @@ impl HostUse {
         let device = device.canonicalize().ok()?;
         let class = read_hex(&device.join("class")).map(|class| class >> 8);
         // Memory controllers, bridges, system peripherals, SMBus, IPMI, SPI flash and performance counters.
-        if matches!(class, Some(0x0500..=0x06ff | 0x0800..=0x08ff | 0x0c05 | 0x0c07 | 0x0c80 | 0x1101)) {
+        if class.is_some_and(|class| {
+            CHIPSET_CLASSES.iter().any(|range| range.contains(&class))
+                || matches!(class, SMBUS | IPMI | OTHER_SERIAL_BUS | PERFORMANCE_COUNTERS)
+        }) {
             return Some("it is part of the chipset".to_owned());
         }
         if let Some((_, reason)) = self.0.iter().find(|(location, _)| location.starts_with(&device)) {

@@ -17,8 +17,12 @@ use vmm_control::lock::is_on_shared_file_system;
 use super::identity::{DRBD_MAJOR, device_id, has_network_transport, sysfs_of};
 use super::peer::is_on_network_storage;
 
+const BTRFS_SUPER_MAGIC: u32 = 0x9123_683e;
+const ZFS_SUPER_MAGIC: u32 = 0x2fc1_2fc1;
+const OVERLAYFS_SUPER_MAGIC: u32 = 0x794c_7630;
+
 /// Btrfs, ZFS and overlayfs, whose files have a device number that names no disk.
-const POOLED_FILE_SYSTEMS: [u32; 3] = [0x9123_683e, 0x2fc1_2fc1, 0x794c_7630];
+const POOLED_FILE_SYSTEMS: [u32; 3] = [BTRFS_SUPER_MAGIC, ZFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC];
 /// QEMU numbers the ATA disks of every VM from this serial number.
 const QEMU_DEFAULT_SERIAL: &str = "QM0000";
 const DRBDSETUP_TIMEOUT: Duration = Duration::from_secs(5);

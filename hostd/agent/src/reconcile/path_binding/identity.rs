@@ -13,6 +13,8 @@ use rustix::fs::{AtFlags, CWD, StatxFlags, major, minor, statx};
 use serde::{Deserialize, Serialize};
 use statemachine::state::{FileIdentity, FileInode, FileLocation, MarkedEntry};
 
+const DIGEST_HEX_DIGITS: usize = 32;
+
 /// Holds a random nonce that identifies its directory.
 const MARKER: &str = ".quorate-directory-id";
 const MARKER_BYTES_MAX: u64 = 64;
@@ -53,7 +55,7 @@ fn digest(parts: &[&[u8]]) -> String {
 }
 
 fn short_hex(hash: blake3::Hash) -> String {
-    hash.to_hex()[..32].to_owned()
+    hash.to_hex()[..DIGEST_HEX_DIGITS].to_owned()
 }
 
 fn inode_of(metadata: &Metadata) -> FileInode {

@@ -13,6 +13,8 @@ use super::media::Drive;
 use crate::lease::clock::Boottime;
 pub use crate::lease::view::{GuestExit, Phase};
 
+const MAX_RETRY_DOUBLINGS: u32 = 16;
+
 /// The progress of stopping a guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StopProgress {
@@ -55,7 +57,7 @@ impl Retry {
     }
 
     pub(super) fn is_due(&self, desired_at: Seq, now: Boottime) -> bool {
-        let delay_ms = Retry::MIN_DELAY_MS << self.tries.saturating_sub(1).min(16);
+        let delay_ms = Retry::MIN_DELAY_MS << self.tries.saturating_sub(1).min(MAX_RETRY_DOUBLINGS);
         let has_waited = self.last.is_none_or(|last| now.ms_since(last) >= delay_ms.min(Retry::MAX_DELAY_MS));
         has_waited || self.wish.is_some_and(|previous_desired_at| previous_desired_at < desired_at)
     }

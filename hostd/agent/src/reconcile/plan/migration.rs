@@ -18,6 +18,8 @@ use statemachine::storage::MirrorPhase;
 use super::guest::{Guest, OutgoingTransfer, Phase, VmmCommand};
 use super::{Action, GuestReport, PlanInput, files, suspension};
 
+const MUTANT_LEASE_MS: u64 = 12_000;
+
 /// Plans a receiving VMM for each incoming migration that has none.
 pub(super) fn receive(view: &PlanInput<'_>, actions: &mut Vec<Action>) {
     let has_caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
@@ -62,7 +64,7 @@ pub(super) fn plan_incoming(
         (Phase::Gone(_), MigrationPhase::Committed { .. }) => false,
         (Phase::Incoming { loaded: true }, MigrationPhase::Moving) => {
             if mutant::is_on(Mutant::RunBeforeCommit) {
-                let order = VmmCommand::Run { epoch: guest.epoch, deadline: view.now.plus_ms(12_000) };
+                let order = VmmCommand::Run { epoch: guest.epoch, deadline: view.now.plus_ms(MUTANT_LEASE_MS) };
                 actions.push(Action::Order { vm, epoch: guest.epoch, order, desired_at: Seq::from(id) });
             }
             if view.fold.state.mirror_phase(vm).is_none_or(|phase| phase == MirrorPhase::Complete) {

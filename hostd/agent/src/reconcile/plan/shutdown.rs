@@ -7,6 +7,8 @@ use statemachine::state::{Desired, ExitReason, ShutdownOptions, StopMode, Vm};
 use super::guest::{Guest, GuestExit, VmmCommand};
 use super::{Action, GuestReport, PlanInput, stop_immediately};
 
+const MAX_PRESS_DELAY_DOUBLINGS: u8 = 32;
+
 /// Stands in for the seq of a stop command, so that the time until the power-off counts from the host's shutdown.
 const HOST_SHUTDOWN_SEQ: Seq = Seq::ZERO;
 
@@ -27,7 +29,7 @@ pub(super) fn next_step(view: &PlanInput<'_>, vm: VmId, stored_vm: &Vm, guest: &
     let (waited_ms, default_ms) = (view.now.ms_since(first_press), view.stop.power_off_ms);
     let timeout_ms = if is_forced { default_ms } else { state.shutdown_timeout_ms(vm, stored_vm, default_ms) };
     if waited_ms < timeout_ms {
-        let next_press_ms = view.stop.second_press_ms << presses.saturating_sub(1).min(32);
+        let next_press_ms = view.stop.second_press_ms << presses.saturating_sub(1).min(MAX_PRESS_DELAY_DOUBLINGS);
         return (waited_ms >= next_press_ms).then(|| order(VmmCommand::PowerButton));
     }
     if is_forced {

@@ -15,6 +15,11 @@ use vmm_control::{Call, Hello};
 use crate::storage::guest::{self, Guest};
 use crate::storage::{POLL_INTERVAL, Storage, StorageSubject};
 
+const UNMOUNT_RETRY_DELAY: Duration = RETRY_DELAY.saturating_mul(20);
+
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
+
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 pub(in crate::storage) fn start_due(storage: &Arc<Storage>, state: &State) {
@@ -48,7 +53,8 @@ pub(in crate::storage) fn check_copies_fit(storage: &Storage, work: &Work<'_>, j
             && let (Source::Backup(source), Allocation::Thin | Allocation::Sparse) = (&copy.source, copy.allocation)
         {
             let image = mount(storage, source).and_then(|()| storage.volumes.backups.image(source))?;
-            *needed_bytes.entry(copy.domain).or_default() += image.metadata().at("read", &image)?.blocks() * 512;
+            *needed_bytes.entry(copy.domain).or_default() +=
+                image.metadata().at("read", &image)?.blocks() * STAT_BLOCK_BYTES;
         }
     }
     needed_bytes.into_iter().try_for_each(|(domain, bytes)| work.check_space(domain, bytes))
@@ -101,7 +107,7 @@ fn clean_up(storage: &Storage) {
         let is_used = |backup: &str| storage.log.fold().state.backup_volumes.values().any(|it| it.backup == backup);
         if let Err(why) = storage.volumes.backups.unmount_unused(is_used) {
             tracing::warn!("cannot unmount an unused backup: {why}");
-            storage.log.pause(20 * RETRY_DELAY);
+            storage.log.pause(UNMOUNT_RETRY_DELAY);
         }
         let drills_digest = fold.state.last_drills.digest();
         if cleaned_digest.replace(drills_digest) != Some(drills_digest) {

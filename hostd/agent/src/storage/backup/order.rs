@@ -19,6 +19,9 @@ use storage::{Error, PathContext, Result};
 use super::retention;
 use crate::storage::Storage;
 
+const DAY_MS: u64 = 86_400_000;
+const SECTOR_BYTES: u64 = 512;
+
 pub(super) fn of(
     storage: &Storage,
     state: &State,
@@ -155,7 +158,7 @@ fn is_standby(state: &State, vm: VmId) -> bool {
 
 /// The first backup of a day compares that day's slice of the unchanged parts with the disk.
 fn daily_recheck(last_ms: u64, now_ms: u64) -> Option<Slice> {
-    let ([last_day, day], count) = ([last_ms, now_ms].map(|ms| (ms / 86_400_000) as u32), Repository::SLICES);
+    let ([last_day, day], count) = ([last_ms, now_ms].map(|ms| (ms / DAY_MS) as u32), Repository::SLICES);
     // The order shifts with each round, or a backup on every second day would never check half of the slices.
     (day != last_day).then_some(Slice { index: (day + day / count) % count, count })
 }
@@ -164,7 +167,7 @@ fn daily_recheck(last_ms: u64, now_ms: u64) -> Option<Slice> {
 fn check_raw_sizes(state: &State, top: VolumeId, chain: &[InputLayer]) -> Result {
     for ((_, volume), layer) in state.chain(top).into_iter().flatten().zip(chain).filter(|(_, layer)| !layer.qcow2) {
         let file = layer.path.metadata().at("read", &layer.path)?;
-        if file.is_file() && file.len().next_multiple_of(512) < volume.bytes {
+        if file.is_file() && file.len().next_multiple_of(SECTOR_BYTES) < volume.bytes {
             let disk = state.disks.get(&volume.disk).map_or("", |disk| &disk.name);
             let (path, length, expected) = (layer.path.display(), file.len(), volume.bytes);
             return Err(Error::Refused(format!(

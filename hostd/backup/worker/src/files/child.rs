@@ -108,7 +108,8 @@ impl<'a> Tree<'a> {
     fn mount(guest: &'a Guestfs, mounts: Vec<Mount>) -> Self {
         let (mut mounted, mut failed) = (Vec::new(), Vec::new());
         for mount in mounts {
-            match guest.mount_ro(&mount.1, &mount.0) {
+            let (mountpoint, device) = &mount;
+            match guest.mount_ro(device, mountpoint) {
                 Ok(_) => mounted.push(mount),
                 Err(failure) => failed.push((mount, failure)),
             }

@@ -5,6 +5,9 @@ use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 
 use super::Transport;
 
+const OPT_RECORD_TYPE: u8 = 41;
+const DNSSEC_OK_FLAG: u8 = 0x80;
+
 const MIN_UDP_BYTES: u16 = 512;
 /// The EDNS size that avoids fragmentation on any path (DNS Flag Day 2020).
 const MAX_UDP_BYTES: u16 = 1232;
@@ -31,8 +34,14 @@ impl Request {
         let additionals_follow = question.is_some() && counts.answers == 0 && counts.authorities == 0;
         // RFC 6891, section 6.1.2: the root name, type 41, and then the fixed fields.
         let edns = match *rest {
-            [0, 0, 41, high, low, _, version, flags, _, _, _, ..] if additionals_follow && counts.additionals > 0 => {
-                Some(EdnsHeader { udp_bytes: u16::from_be_bytes([high, low]), version, dnssec_ok: flags & 0x80 != 0 })
+            [0, 0, OPT_RECORD_TYPE, high, low, _, version, flags, _, _, _, ..]
+                if additionals_follow && counts.additionals > 0 =>
+            {
+                Some(EdnsHeader {
+                    udp_bytes: u16::from_be_bytes([high, low]),
+                    version,
+                    dnssec_ok: flags & DNSSEC_OK_FLAG != 0,
+                })
             }
             _ => None,
         };

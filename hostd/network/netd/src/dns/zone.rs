@@ -7,6 +7,8 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use super::reverse;
 use crate::index::Index;
 
+const SOA_SERIAL: u32 = 1;
+
 const TTL_SECONDS: u32 = 30;
 /// Short, so that the name of a new VM resolves soon even if a guest queried it too early.
 const NEGATIVE_TTL_SECONDS: u32 = 5;
@@ -70,6 +72,15 @@ fn address_node<'a>(labels: impl Iterator<Item = &'a [u8]>, index: &Index) -> No
 
 /// Only the negative TTL matters (RFC 2308), because the zone has no secondary servers.
 fn soa(apex: Name, index: &Index) -> Record {
-    let data = SOA::new(index.domain.clone(), index.domain.clone(), 1, 3600, 600, 86_400, NEGATIVE_TTL_SECONDS);
+    let (refresh_s, retry_s, expire_s) = (3600, 600, 86_400);
+    let data = SOA::new(
+        index.domain.clone(),
+        index.domain.clone(),
+        SOA_SERIAL,
+        refresh_s,
+        retry_s,
+        expire_s,
+        NEGATIVE_TTL_SECONDS,
+    );
     Record::from_rdata(apex, NEGATIVE_TTL_SECONDS, RData::SOA(data))
 }

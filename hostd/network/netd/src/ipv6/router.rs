@@ -12,6 +12,10 @@ use super::frame::{HOP_LIMIT, Packet, SERVER_ADDRESS, headers};
 use crate::dhcp::LEASE_SECONDS;
 use crate::index::Index;
 
+const OPTION_UNIT_BYTES: usize = 8;
+const PREFIX_OPTION_UNITS: u8 = 4;
+const TIMER_FIELDS_BYTES: usize = 8;
+
 const ADVERTISEMENT_INTERVAL: Duration = Duration::from_secs(200);
 const ROUTER_LIFETIME_SECONDS: u16 = 1800;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
@@ -51,7 +55,7 @@ fn is_valid_solicitation(packet: &Packet<'_>) -> bool {
     let Ok(message) = Icmpv6Slice::from_slice(packet.payload) else { return false };
     let mut options = message.payload();
     while let [kind, units @ 1..=u8::MAX, ..] = *options
-        && let Some(rest) = options.get(8 * usize::from(units)..)
+        && let Some(rest) = options.get(OPTION_UNIT_BYTES * usize::from(units)..)
     {
         if kind == OPTION_SOURCE_MAC && packet.source.is_unspecified() {
             return false;
@@ -74,12 +78,12 @@ fn advertisement(Index { table, dhcp, .. }: &Index, mac: MacAddr, address: Ipv6A
         router_lifetime: if dhcp.has_ipv6_route { ROUTER_LIFETIME_SECONDS } else { 0 },
     };
     // The reachable time and the retransmission timer are unspecified.
-    let mut body = vec![0; 8];
+    let mut body = vec![0; TIMER_FIELDS_BYTES];
     body.extend([OPTION_SOURCE_MAC, 1]);
     body.extend(table.gateway_mac.octets());
     body.extend([OPTION_MTU, 1, 0, 0]);
     body.extend(u32::from(table.mtu).to_be_bytes());
-    body.extend([OPTION_PREFIX, 4, subnet.prefix_len(), PREFIX_ON_LINK]);
+    body.extend([OPTION_PREFIX, PREFIX_OPTION_UNITS, subnet.prefix_len(), PREFIX_ON_LINK]);
     // The valid lifetime, the preferred lifetime and a reserved field.
     body.extend([LEASE_SECONDS, LEASE_SECONDS, 0].map(u32::to_be_bytes).as_flattened());
     body.extend(subnet.network().octets());

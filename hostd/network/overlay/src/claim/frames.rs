@@ -6,6 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use etherparse::{Icmpv6Type, PacketBuilder};
 use pnet_base::MacAddr;
 
+const SOURCE_MAC_FIELD: std::ops::Range<usize> = 6..12;
+const ARP_SENDER_IP_FIELD: std::ops::Range<usize> = 14..18;
+const NDP_TARGET_FIELD: std::ops::Range<usize> = 8..24;
+const NEXT_HEADER_OFFSET: usize = 6;
+const SOLICITED_NODE_MASK: u128 = 0xff_ffff;
+
 const ETHERNET_HEADER_BYTES: usize = 14;
 const IPV6_HEADER_BYTES: usize = 40;
 /// The EtherType, the types and lengths of Ethernet and IPv4 addresses, and the operation "request".
@@ -28,7 +34,7 @@ pub(super) fn probe(ip: IpAddr, source_mac: MacAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => arp_request(source_mac, Ipv4Addr::UNSPECIFIED, ip),
         IpAddr::V6(ip) => {
-            let group = Ipv6Addr::from_bits(SOLICITED_NODES.to_bits() | ip.to_bits() & 0xff_ffff);
+            let group = Ipv6Addr::from_bits(SOLICITED_NODES.to_bits() | ip.to_bits() & SOLICITED_NODE_MASK);
             neighbor_message(source_mac, [Ipv6Addr::UNSPECIFIED, group], [SOLICITATION, 0], &ip.octets())
         }
     }
@@ -49,15 +55,15 @@ pub(super) fn announcement(ip: IpAddr, source_mac: MacAddr) -> Vec<u8> {
 pub(super) fn owner(frame: &[u8], ip: IpAddr) -> Option<MacAddr> {
     let (header, packet) = frame.split_at_checked(ETHERNET_HEADER_BYTES)?;
     let has_address = match ip {
-        IpAddr::V4(ip) => packet.get(14..18)? == ip.octets(),
+        IpAddr::V4(ip) => packet.get(ARP_SENDER_IP_FIELD)? == ip.octets(),
         IpAddr::V6(ip) => {
             let message = packet.get(IPV6_HEADER_BYTES..)?;
-            i32::from(packet[6]) == libc::IPPROTO_ICMPV6
-                && message.get(8..24)? == ip.octets()
+            i32::from(packet[NEXT_HEADER_OFFSET]) == libc::IPPROTO_ICMPV6
+                && message.get(NDP_TARGET_FIELD)? == ip.octets()
                 && message[0] == ADVERTISEMENT
         }
     };
-    has_address.then(|| <[u8; 6]>::try_from(&header[6..12]).ok().map(MacAddr::from))?
+    has_address.then(|| <[u8; 6]>::try_from(&header[SOURCE_MAC_FIELD]).ok().map(MacAddr::from))?
 }
 
 fn arp_request(source_mac: MacAddr, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {

@@ -10,6 +10,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, ipproto, sockopt};
 use statemachine::network::{HostPort, IpProtocol};
 
+const MAX_PACKETS_PER_POLL: usize = 1024;
+const ECHO_ID_OFFSET: usize = 4;
+
 /// Linux sends one ICMP error a second to an address, so every second probe can get one.
 const SEND_INTERVAL: Duration = Duration::from_millis(550);
 /// The IPv4 header, and that of ICMP or UDP.
@@ -77,7 +80,7 @@ pub(super) fn exchange(probes: &[&Probe], timeout: Duration) -> io::Result<Vec<O
             }
         }
         // The bound keeps a flood of other ICMP messages from delaying the deadline.
-        for _ in 0..1024 {
+        for _ in 0..MAX_PACKETS_PER_POLL {
             let Ok((length, _)) = net::recv(&listener, &mut packet, RecvFlags::empty()) else { break };
             for sender in senders.iter_mut().filter(|it| it.outcome != Outcome::Responded) {
                 sender.outcome = sender.judge(&packet[..length]).unwrap_or(sender.outcome);
@@ -143,7 +146,7 @@ impl<'a> Sender<'a> {
         }
         let (original, payload) =
             split_ipv4_header(quoted_packet).filter(|_| [UNREACHABLE, TIME_EXCEEDED].contains(&kind))?;
-        let id = payload.get(if self.protocol == IpNumber::ICMP { 4.. } else { 0.. })?.first_chunk()?;
+        let id = payload.get(if self.protocol == IpNumber::ICMP { ECHO_ID_OFFSET.. } else { 0.. })?.first_chunk()?;
         if (original.destination_addr(), original.protocol(), u16::from_be_bytes(*id))
             != (self.probe.target, self.protocol, self.id)
         {

@@ -17,6 +17,8 @@ use crate::links::Links;
 use crate::namespace::{Namespace, reset_sysctls, set_sysctl};
 use crate::rules::BRIDGE;
 
+const SYNTHETIC_MAC_BITS: u32 = 0xf000_0000;
+
 /// The bridge port.
 pub(crate) const PORT: &str = "qcheck";
 /// For nftables: the MAC address is that of a synthetic guest.
@@ -52,7 +54,7 @@ impl GuestAddresses {
         let site = state.site.as_ref().map(|site| site.id).unwrap_or_default();
         let hash = crc32c::crc32c(&[&site.0.as_bytes()[..], &network.to_be_bytes()].concat());
         let index = u32::from(index) % (1 << INDEX_BITS);
-        let mac = floating_mac(Ipv4Addr::from_bits(0xf000_0000 | hash << INDEX_BITS | index));
+        let mac = floating_mac(Ipv4Addr::from_bits(SYNTHETIC_MAC_BITS | hash << INDEX_BITS | index));
         let [ip, exempt_ip] =
             [ADDRESSES, EXEMPT_ADDRESSES].map(|it| Ipv4Addr::from_bits(it.network().to_bits() + index));
         GuestAddresses { mac, ip, exempt_ip }

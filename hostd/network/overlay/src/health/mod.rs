@@ -149,7 +149,7 @@ impl Overlay {
         let unsampled: BTreeMap<_, _> =
             ring(hosts, self.config.host).skip(MAX_CHECKED_PEERS).filter_map(with_name).collect();
         let mut round = self.probe_round().filter(|_| !unsampled.is_empty())?;
-        round.targets.retain(|_, (target, _)| target.1 == encrypted && hosts.contains(&target.0));
+        round.targets.retain(|_, ((host, is_encrypted), _)| *is_encrypted == encrypted && hosts.contains(&*host));
         Some(TunnelProbe { round, unsampled })
     }
 

@@ -7,6 +7,10 @@ use statemachine::reasons;
 
 use super::exchange::{HEADER_BYTES, Outcome, Probe, ProbeKind};
 
+const DNS_PORT: u16 = 53;
+const DNS_QUERY_HEADER: [u8; 12] = [0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+const DNS_SOA_QUESTION_SUFFIX: [u8; 5] = [0, 0, 6, 0, 1];
+
 const SMALL_PROBE_BYTES: u16 = 64;
 /// A gateway often has this MTU although the hosts use jumbo frames. TCP adapts to that.
 const MAX_OUTBOUND_BYTES: u16 = 1500;
@@ -61,10 +65,10 @@ impl PathTrials {
 
     /// Queries the SOA record of the network's domain, which the server does not forward.
     pub(super) fn dns(source: Ipv4Addr, gateway: Ipv4Addr, domain: &str) -> PathTrials {
-        let mut payload = vec![0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+        let mut payload = DNS_QUERY_HEADER.to_vec();
         payload.extend(domain.split('.').flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes())));
-        payload.extend([0, 0, 6, 0, 1]);
-        let trials = vec![trial(source, gateway, ProbeKind::Query { port: 53, payload })];
+        payload.extend(DNS_SOA_QUESTION_SUFFIX);
+        let trials = vec![trial(source, gateway, ProbeKind::Query { port: DNS_PORT, payload })];
         PathTrials { path: NetworkPath::Dns, target: gateway.to_string(), trials }
     }
 

@@ -19,6 +19,8 @@ use crate::namespace::Namespace;
 use crate::packet::{self, ACCEPT, IF_EQUAL, LOAD_WORD, address, instruction, set_option};
 use crate::rules::UPLINK;
 
+const VLAN_TAG_BYTES: u16 = 4;
+
 /// IEEE 802's first EtherType for local use.
 pub(super) const ETHER_TYPE: u16 = 0x88b5;
 /// A payload has this, the nonce, the sender's ID and its own size, and then padding.
@@ -69,8 +71,11 @@ impl SegmentProbe {
         })?;
         // This socket sees all interfaces of the host, and so the frames that arrive in the wrong VLAN.
         let host_socket = open(0).during("open a packet socket")?;
-        let sizes: BTreeSet<u16> =
-            [self.mtu, self.mtu - 4].into_iter().chain(COMMON_FRAME_SIZES).filter(|size| *size <= self.mtu).collect();
+        let sizes: BTreeSet<u16> = [self.mtu, self.mtu - VLAN_TAG_BYTES]
+            .into_iter()
+            .chain(COMMON_FRAME_SIZES)
+            .filter(|size| *size <= self.mtu)
+            .collect();
         let (mut largest_by_sender, mut host_frames) = (BTreeMap::new(), BTreeSet::new());
         let (deadline, mut next_round) = (Instant::now() + duration, Instant::now());
         while Instant::now() < deadline {

@@ -13,6 +13,9 @@ use super::ruleset::Ruleset;
 use crate::error::Result;
 use crate::tap;
 
+const PROTOCOL_TCP: u8 = 6;
+const PROTOCOL_UDP: u8 = 17;
+
 /// Counted from an entry's first packet, so that a steady sender cannot keep ever more entries alive.
 const ENTRY_TIMEOUT_S: u32 = 600;
 /// Of new entries, for each NIC and direction. With [`ENTRY_TIMEOUT_S`], that is at most 700 entries.
@@ -96,7 +99,7 @@ fn parse(nic: &str, tap: &str, side: Side, element: Element<Concatenation>) -> O
         protocol,
         source: ip(source)?,
         destination: ip(destination)?,
-        port: [6, 17].contains(&protocol).then_some(u16::try_from(port.as_u64()?).ok()?),
+        port: [PROTOCOL_TCP, PROTOCOL_UDP].contains(&protocol).then_some(u16::try_from(port.as_u64()?).ok()?),
         packets: element.counter?.packets,
         age_seconds: ENTRY_TIMEOUT_S.saturating_sub(element.expires),
     })

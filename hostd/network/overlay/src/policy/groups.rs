@@ -11,6 +11,12 @@ use super::chains::Side;
 use super::ruleset::{MEMBERS_PREFIX, Ruleset};
 use crate::rules::list;
 
+const PROTOCOL_ICMP: u8 = 1;
+const PROTOCOL_TCP: u8 = 6;
+const PROTOCOL_UDP: u8 = 17;
+const PROTOCOL_ICMPV6: u8 = 58;
+const HASH_HEX_DIGITS: usize = 24;
+
 const IS_FLOODED: &str = "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00";
 /// In a flooded frame, these reach a member of a group without its MAC address.
 const FLOODED_UNICAST: [&str; 2] = ["meta protocol ip ip daddr < 224.0.0.0", "meta protocol ip6 ip6 daddr != ff00::/8"];
@@ -122,7 +128,7 @@ fn add_addresses(table: &mut Ruleset, kind: &str, ranges: &[IpNet]) -> String {
 }
 
 fn hash(text: &str) -> String {
-    blake3::hash(text.as_bytes()).to_hex()[..24].to_owned()
+    blake3::hash(text.as_bytes()).to_hex()[..HASH_HEX_DIGITS].to_owned()
 }
 
 /// The matches for the protocol and the ports of a rule, each with a trailing space.
@@ -130,9 +136,9 @@ fn service_matches(rule: &Rule, port: &str) -> Vec<String> {
     let ports = rule.ports.map(|ports| format!("th {port} {ports} ")).unwrap_or_default();
     let numbers: &[u8] = match rule.protocol {
         IpProtocol::Any => return vec![String::new()],
-        IpProtocol::Tcp => &[6],
-        IpProtocol::Udp => &[17],
-        IpProtocol::Icmp => &[1, 58],
+        IpProtocol::Tcp => &[PROTOCOL_TCP],
+        IpProtocol::Udp => &[PROTOCOL_UDP],
+        IpProtocol::Icmp => &[PROTOCOL_ICMP, PROTOCOL_ICMPV6],
     };
     numbers.iter().map(|number| format!("meta l4proto {number} {ports}")).collect()
 }

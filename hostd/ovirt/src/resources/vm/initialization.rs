@@ -11,6 +11,10 @@ use crate::call::Call;
 use crate::input::Input;
 use crate::wire::Tree;
 
+const PASSWORD_INDEX: usize = 0;
+const PRODUCT_KEY_INDEX: usize = 1;
+const DOMAIN_PASSWORD_INDEX: usize = 2;
+
 /// The annotation with the interfaces that wait for their NICs. Terraform sends them with the new VM.
 pub(super) const DEFERRED_INTERFACES: &str = "ovirt/deferred_interfaces";
 /// The prefix of the annotations with the [`WINDOWS_ELEMENTS`] of other guests, for which oVirt also only stores them.
@@ -172,7 +176,7 @@ impl Initialization {
         let settings = initialization.get_or_insert_default();
         settings.windows.push(("domain", name));
         settings.windows.extend(domain.word("user/user_name")?.map(|user| ("domain_user", user)));
-        settings.secrets[2] = read_secret(domain, "user/password")?;
+        settings.secrets[DOMAIN_PASSWORD_INDEX] = read_secret(domain, "user/password")?;
         Ok(())
     }
 
@@ -246,7 +250,7 @@ impl Initialization {
         }
         let provisioner = self.provisioner(vm);
         let is_sysprep = provisioner == Provisioner::Sysprep;
-        if !is_sysprep && self.secrets[1..].iter().flatten().any(|secret| !secret.is_empty()) {
+        if !is_sysprep && self.secrets[PRODUCT_KEY_INDEX..].iter().flatten().any(|secret| !secret.is_empty()) {
             return Err(crate::Fault::bad_request(
                 "`windows_license_key` and the password of `domain` need sysprep; set `os/type` to a Windows system",
             ));
@@ -274,7 +278,7 @@ impl Initialization {
             settings.values_mut().into_iter().filter(|(it, _)| *it == name).for_each(|(_, it)| it.clone_from(value));
         }
         // Empty settings would remove the secrets, and a password alone would otherwise go to cloud-init.
-        let has_password = self.secrets[0].as_ref().is_some_and(|password| !password.is_empty());
+        let has_password = self.secrets[PASSWORD_INDEX].as_ref().is_some_and(|password| !password.is_empty());
         if !settings.is_set() && (vm.spec.sysprep.is_set() || has_password) {
             Sysprep::ANY_NAME.clone_into(&mut settings.computer_name);
         }
@@ -310,7 +314,8 @@ impl Initialization {
         {
             merged.interfaces.push(Interface { nic: nic.id.clone(), addresses: Vec::new(), gateway: None });
         }
-        let has_password = self.secrets[0].as_ref().map_or(vm.spec.password.is_set(), |text| !text.is_empty());
+        let has_password =
+            self.secrets[PASSWORD_INDEX].as_ref().map_or(vm.spec.password.is_set(), |text| !text.is_empty());
         if provisioner == Provisioner::Ignition && !starts_with(&data.script, '{') {
             if !data.script.is_empty() {
                 return Err(crate::Fault::bad_request(

@@ -39,6 +39,8 @@ use crate::site::encoded;
 use crate::wire::Tree;
 use crate::{Fault, Result, Site};
 
+const NATIVE_SEARCH_TERMS_MAX: usize = 8;
+
 /// That of oVirt's template `Blank`.
 pub(super) const DEFAULT_MEMORY_MIB: u64 = 1024;
 /// How long a guest gets to accept or release a device.
@@ -197,7 +199,7 @@ pub(super) async fn annotate(call: &Call, vm: &str, values: Value) -> Result {
 async fn list(call: Call) -> Result<Vec<Value>> {
     let is_native =
         |(field, value): &(&str, &str)| ["name", "id", "tag", "host", "cluster"].contains(field) && !value.is_empty();
-    let native_terms = call.query.search.required().filter(is_native).take(8);
+    let native_terms = call.query.search.required().filter(is_native).take(NATIVE_SEARCH_TERMS_MAX);
     let terms: Vec<_> = native_terms.map(|(field, value)| format!("{field}=\"{value}\"")).collect();
     Ok(ids(&call, &terms.join(" and ")).await?.iter().map(|id| stub(id)).collect())
 }

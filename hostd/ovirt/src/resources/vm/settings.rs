@@ -127,7 +127,7 @@ impl Settings {
         let is_transitional = input.peek("bios/type").as_str().is_some_and(|it| it.trim().eq_ignore_ascii_case(I440FX));
         let (firmware, os) = (input.choice("bios/type", FIRMWARE)?, annotation(input, "os/type")?);
         let (time_zone, (serial, serial_policy)) = (time_zone::read(call)?, read_serial(input)?);
-        let (shares, offset) = (input.number::<u32>("cpu_shares")?, time_zone.as_ref().map(|it| it.1));
+        let (shares, offset) = (input.number::<u32>("cpu_shares")?, time_zone.as_ref().map(|(_, minutes)| *minutes));
         // Without a stored guarantee, the element shows the memory. Sending that back must not make it explicit.
         input.part("memory_policy").drop_unchanged(&call.item["memory_policy"]);
         let spec = json!({
@@ -135,7 +135,7 @@ impl Settings {
             "guaranteed_memory_mib": mib(input, "memory_policy/guaranteed")?,
             "os": os.as_ref().map(|name| if name.to_lowercase().starts_with("windows") { "windows" } else { "other" }),
             "highly_available": input.flag("high_availability/enabled")?, "tpm": input.flag("tpm_enabled")?,
-            "secure_boot": firmware.map(|it| it.1), "cpu_policy": input.choice("cpu_pinning_policy", CPU_POLICIES)?,
+            "secure_boot": firmware.map(|(_, secure_boot)| secure_boot), "cpu_policy": input.choice("cpu_pinning_policy", CPU_POLICIES)?,
             "clock_offset_minutes": offset, "clipboard": input.flag("display/copy_paste_enabled")?,
         });
         let metadata = json!({
@@ -146,7 +146,7 @@ impl Settings {
         let annotations = json!({
             CHIPSET: is_transitional.then_some(I440FX),
             OS_TYPE: os, INSTANCE_TYPE: instance_type["id"], SERIAL_POLICY: serial_policy,
-            time_zone::NAME: time_zone.map(|it| it.0),
+            time_zone::NAME: time_zone.map(|(name, _)| name),
             time_zone::OFFSET: offset.map(|minutes| if minutes == 0 { String::new() } else { minutes.to_string() }),
             CPU_SHARES: shares.map(|shares| if shares == 0 { String::new() } else { shares.to_string() }),
             MAX_MEMORY: max_memory_bytes.map(|bytes| bytes.to_string()),
@@ -157,7 +157,7 @@ impl Settings {
             cpu_weight: shares.map(cpu_weight),
             ballooning: input.flag("memory_policy/ballooning")?,
             placement: Placement::read(call).await?,
-            is_uefi: firmware.map(|it| it.0),
+            is_uefi: firmware.map(|(is_uefi, _)| is_uefi),
             priority: input.number::<u8>("high_availability/priority")?.map(|priority| priority.max(1)),
             boot: boot::read(input, "os/boot")?,
             max_memory_bytes,

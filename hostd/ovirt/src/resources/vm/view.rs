@@ -109,7 +109,7 @@ fn runtime(call: &Call, vm: &Vm) -> Value {
         "stop_time": (vm.status == VmStatus::Down).then(|| time(last_start)),
         "next_run_configuration_exists": vm.spec_pending,
         "display": {
-            "address": vnc.map(|it| &it.0), "port": vnc.map(|it| it.1), "copy_paste_enabled": vm.spec.clipboard,
+            "address": vnc.map(|(address, _)| address), "port": vnc.map(|(_, port)| *port), "copy_paste_enabled": vm.spec.clipboard,
         },
         "_has_screen": has_screen,
         "fqdn": guest.hostname, "guest_operating_system": guest_os, "_addresses": addresses,

@@ -11,6 +11,8 @@ use crate::auth::Right;
 use crate::backup;
 use crate::operations::Requester;
 
+const FREE_SPACE_DIVISOR: u64 = 4;
+
 const EXTRACTED_MAX_BYTES: u64 = 16 << 30;
 /// Each request starts a libguestfs appliance, whose memory the scheduler has not booked.
 static APPLIANCE_SLOTS: Semaphore = Semaphore::const_new(2);
@@ -69,7 +71,7 @@ pub async fn extract(
     let target = staging.path().join("content");
     let file = std::fs::File::create_new(&target).map_err(temp_file_error)?;
     let space = rustix::fs::fstatvfs(&file).map_err(|error| temp_file_error(error.into()))?;
-    let max_bytes = EXTRACTED_MAX_BYTES.min(space.f_bavail.saturating_mul(space.f_frsize) / 4);
+    let max_bytes = EXTRACTED_MAX_BYTES.min(space.f_bavail.saturating_mul(space.f_frsize) / FREE_SPACE_DIVISOR);
     let response = call(requester, repository, Operation::Extract { source, target, max_bytes }).await?;
     let Response::Extracted { is_archive } = response else { return Err(worker::unexpected_response()) };
     Ok(ExtractedFile { bytes: file.metadata().map_err(temp_file_error)?.len(), content: file.into(), is_archive })

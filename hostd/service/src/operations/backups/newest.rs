@@ -21,6 +21,8 @@ use crate::backup::{RepositoryLink, claims};
 use crate::operations::Reader;
 use crate::operations::project_access::OwnerFilter;
 
+const MESSAGE_BYTES_MAX: usize = 2048;
+
 /// The claim of a backup without a provenance is in its manifest, and each of those takes a worker process.
 const MANIFESTS_MAX: usize = 64;
 
@@ -159,7 +161,7 @@ fn link_to(reader: &Reader, name: String) -> RepositoryLink {
 }
 
 fn storage_failed(why: String) -> Problem {
-    Problem::new(Code::StorageFailed, crate::text::one_line(&why, 2048))
+    Problem::new(Code::StorageFailed, crate::text::one_line(&why, MESSAGE_BYTES_MAX))
 }
 
 async fn read_claims(link: &RepositoryLink, mut names: Vec<String>, id: VmId) -> Result<BTreeSet<ClaimFile>, Problem> {

@@ -15,6 +15,8 @@ use crate::auth::{Caller, Right};
 use crate::host::Host;
 use crate::operations::project_access::memberships;
 
+const MESSAGE_BYTES_MAX: usize = 512;
+
 /// A repository, limited to the backups that one caller may use.
 pub(super) struct VisibleBackups {
     pub(super) repository: String,
@@ -97,7 +99,8 @@ pub(super) fn only_match(
         (Some(id), None) => Ok(id),
         (Some(_), Some(_)) => Err(Problem::new(Code::BadRequest, "several backups have this prefix; give more digits")),
         (None, _) => {
-            let why = crate::text::one_line(&format!("repository {repository} has no backup {prefix}"), 512);
+            let why =
+                crate::text::one_line(&format!("repository {repository} has no backup {prefix}"), MESSAGE_BYTES_MAX);
             Err(Problem::new(Code::NotFound, why).action("see `quorate backup list`"))
         }
     }

@@ -30,6 +30,10 @@ use super::{objects, worker};
 use crate::auth::Right;
 use crate::operations::{Reader, Writer};
 
+const PARSE_ERROR_BYTES_MAX: usize = 1024;
+
+const MESSAGE_BYTES_MAX: usize = 512;
+
 /// The gaps of a salvaged backup that a restore names.
 const GAP_WARNINGS_MAX: usize = 20;
 
@@ -59,7 +63,10 @@ async fn read_manifest(access: &Access, backup: &str) -> Result<(BackupInfo, Vec
 
 pub(super) fn parse_definition<T: DeserializeOwned>(info: &BackupInfo, definition: &Value) -> Result<T, Problem> {
     serde_json::from_value(definition.clone()).map_err(|error| {
-        let why = crate::text::one_line(&format!("cannot read the definition in backup {}: {error}", info.id), 1024);
+        let why = crate::text::one_line(
+            &format!("cannot read the definition in backup {}: {error}", info.id),
+            PARSE_ERROR_BYTES_MAX,
+        );
         Problem::new(Code::StorageFailed, why).action("if a newer release made the backup, upgrade this host")
     })
 }
@@ -379,7 +386,7 @@ fn network_of(nic: &Nic) -> &str {
 /// A NIC that changes its network loses its fixed address and its profile, which belong to the old one.
 fn map_networks(spec: &mut VmSpec, networks: &BTreeMap<String, String>) -> Result<(), Problem> {
     if let Some(unused) = networks.keys().find(|old| spec.nics.iter().all(|nic| network_of(nic) != *old)) {
-        let why = crate::text::one_line(&format!("no NIC in the backup is on {unused}"), 512);
+        let why = crate::text::one_line(&format!("no NIC in the backup is on {unused}"), MESSAGE_BYTES_MAX);
         return Err(Problem::new(Code::BadRequest, why).action("see `quorate backup show`"));
     }
     for nic in &mut spec.nics {

@@ -20,6 +20,10 @@ use crate::operations::simulation::SIMULATIONS;
 use crate::operations::{Reader, Writer};
 use crate::preflight::{self, UnresponsiveHosts};
 
+const SELECTION_ERROR_BYTES_MAX: usize = 1024;
+
+const MESSAGE_BYTES_MAX: usize = 2048;
+
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<StandbyView>, Problem> {
     reader.list(query, |state| StandbyView::all(state, reader.host.member.now_ms())).await
 }
@@ -30,10 +34,10 @@ fn select(
     candidates: &[(VmId, String, bool)],
     not_found_suffix: &str,
 ) -> Result<BTreeSet<VmId>, Problem> {
-    let problem = |code, why: String| Problem::new(code, crate::text::one_line(&why, 1024));
+    let problem = |code, why: String| Problem::new(code, crate::text::one_line(&why, SELECTION_ERROR_BYTES_MAX));
     let find = |text: &String| {
         let (name, id) = (names::normal(text), text.parse().ok().map(VmId));
-        match candidates.iter().filter(|it| it.1 == name || Some(it.0) == id).collect::<Vec<_>>()[..] {
+        match candidates.iter().filter(|(vm, vm_name, _)| *vm_name == name || Some(*vm) == id).collect::<Vec<_>>()[..] {
             [only_match] => Ok(only_match.0),
             [] => Err(problem(Code::NotFound, format!("no VM named {text} {not_found_suffix}"))),
             _ => Err(problem(Code::BadRequest, format!("several VMs have the name {text}; give the ID of one"))),
@@ -41,7 +45,7 @@ fn select(
     };
     match (selection.all, selection.vms.is_empty()) {
         (true, true) if candidates.is_empty() => Err(problem(Code::NotFound, format!("no VM {not_found_suffix}"))),
-        (true, true) => Ok(candidates.iter().filter(|it| it.2).map(|it| it.0).collect()),
+        (true, true) => Ok(candidates.iter().filter(|(.., is_in_all)| *is_in_all).map(|(vm, ..)| *vm).collect()),
         (false, false) => selection.vms.iter().map(find).collect(),
         _ => Err(Problem::new(Code::BadRequest, "select either all VMs, or VMs by name")),
     }
@@ -75,7 +79,8 @@ async fn prepare(
     let domain = writer.domain_if_named(body.storage.as_deref()).await?;
     let (member, storage) = (writer.host.member.clone(), writer.host.storage.clone());
     let files = claims::read(&RepositoryLink { member, storage, name: repository.clone() }).await;
-    let files = files.map_err(|why| Problem::new(Code::StorageFailed, crate::text::one_line(&why, 2048)))?;
+    let files =
+        files.map_err(|why| Problem::new(Code::StorageFailed, crate::text::one_line(&why, MESSAGE_BYTES_MAX)))?;
     let (networks, rpo_minutes) = (body.networks.clone(), body.rpo_minutes);
     Ok((StandbyChange { repository, cluster, domain, networks, rpo_minutes }, ObservedClaims::of(&files)))
 }
@@ -138,7 +143,7 @@ async fn check_guests_can_start(member: &Member, vms: &BTreeSet<VmId>) -> Result
     predictions.find_map(|it| Some((it.standby.name, it.error?))).map_or(Ok(()), |(name, why)| {
         let why = format!("cannot fail VM {name} over, because it would not start on this site: {why}");
         let action = "fix that, or stop the VM on the other site and back it up first";
-        Err(Problem::new(Code::BadRequest, crate::text::one_line(&why, 2048)).action(action))
+        Err(Problem::new(Code::BadRequest, crate::text::one_line(&why, MESSAGE_BYTES_MAX)).action(action))
     })
 }
 

@@ -13,6 +13,8 @@ use crate::power::secrets;
 use crate::storage::backup::run_worker;
 use crate::work_limit::WorkLimit;
 
+const MESSAGE_BYTES_MAX: usize = 2048;
+
 /// The time without progress. It is shorter than a client's timeout, so that the client gets the cause.
 const TIMEOUT: Duration = Duration::from_secs(25);
 /// Each worker derives a key, which takes a CPU and over 100 MiB for a moment.
@@ -27,7 +29,7 @@ pub(super) async fn call(access: &Access, operation: Operation) -> Result<Respon
             WorkerError::Failed(failure) if failure.kind == FailureKind::WrongKey => Code::BadRequest,
             _ => Code::StorageFailed,
         };
-        Problem::new(code, crate::text::one_line(&error.to_string(), 2048))
+        Problem::new(code, crate::text::one_line(&error.to_string(), MESSAGE_BYTES_MAX))
     })
 }
 

@@ -12,6 +12,8 @@ use storage::volumes::Layer;
 
 use super::{Download, LocalDisk};
 
+const BLOCK_ALIGNMENT_BYTES: u64 = 4096;
+
 /// The limits and the default of ovirt-imageio.
 const BLOCK_BYTES_RANGE: RangeInclusive<u64> = MIB..=16 * MIB;
 const DEFAULT_BLOCK_BYTES: u64 = 4 * MIB;
@@ -35,7 +37,7 @@ impl LocalDisk {
         let unknown = || bad_request(format!("`algorithm` must be one of {}", BlockChecksum::ALGORITHMS.join(", ")));
         let algorithm = Algorithm::parse(&name).ok_or_else(unknown)?;
         let block_size = query.block_size.unwrap_or(DEFAULT_BLOCK_BYTES);
-        if !BLOCK_BYTES_RANGE.contains(&block_size) || !block_size.is_multiple_of(4096) {
+        if !BLOCK_BYTES_RANGE.contains(&block_size) || !block_size.is_multiple_of(BLOCK_ALIGNMENT_BYTES) {
             return Err(bad_request("`block_size` must be a multiple of 4096 from 1 MiB to 16 MiB"));
         }
         let download = self.download(query.snapshot)?;

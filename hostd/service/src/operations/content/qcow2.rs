@@ -10,6 +10,8 @@ use storage::qcow2_export::Qcow2Export;
 
 use super::{Download, problem, run_on_thread};
 
+const LAYOUT_HEX_DIGITS: usize = 16;
+
 pub struct Qcow2Download {
     download: Download,
     export: Qcow2Export,
@@ -27,7 +29,7 @@ impl Download {
 impl Qcow2Download {
     pub fn info(&self) -> Qcow2Info {
         let (content, layout) = (self.download.etag().trim_matches('"'), self.export.layout_hash().to_hex());
-        Qcow2Info { bytes: self.export.file_bytes(), etag: format!("\"{content}-{}\"", &layout[..16]) }
+        Qcow2Info { bytes: self.export.file_bytes(), etag: format!("\"{content}-{}\"", &layout[..LAYOUT_HEX_DIGITS]) }
     }
 
     /// Like [`Download::read`], for a range of the file.

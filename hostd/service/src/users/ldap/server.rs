@@ -105,11 +105,12 @@ impl Server {
         let search_error = |error: LdapError| format!("a search for {filter} below {base} fails: {error}");
         let attributes = vec!["objectClass".to_owned()];
         let ldap = self.ldap.with_search_options(SearchOptions::new().sizelimit(1));
-        let result = ldap.search(base, Scope::Subtree, filter, attributes).await.map_err(search_error)?;
-        if !result.0.is_empty() || result.1.rc == SIZE_LIMIT_EXCEEDED {
+        let ldap3::SearchResult(entries, status) =
+            ldap.search(base, Scope::Subtree, filter, attributes).await.map_err(search_error)?;
+        if !entries.is_empty() || status.rc == SIZE_LIMIT_EXCEEDED {
             return Ok(true);
         }
-        result.1.success().map(|_| false).map_err(search_error)
+        status.success().map(|_| false).map_err(search_error)
     }
 
     pub(crate) async fn search(

@@ -27,6 +27,7 @@ const LOCKED_TIME: &str = "pwdAccountLockedTime";
 const LOCKED_BY_ADMINISTRATOR: &str = "000001010000Z";
 /// What [`is_disabled`] reads.
 pub(super) const STATUS_ATTRIBUTES: [&str; 4] = [ACCOUNT_CONTROL, ACCOUNT_EXPIRES, ACCOUNT_LOCK, LOCKED_TIME];
+const FILETIME_TICKS_PER_MS: u64 = 10_000;
 
 /// A connection to one server of a directory.
 pub(crate) struct StatusReader<'a> {
@@ -143,7 +144,7 @@ fn account_control(user: &SearchEntry) -> Option<i64> {
 pub(super) fn is_disabled(user: &SearchEntry, now_ms: u64) -> bool {
     let expires = first_value(user, ACCOUNT_EXPIRES).and_then(|text| text.parse::<u64>().ok());
     account_control(user).is_some_and(|flags| flags & ACCOUNT_DISABLED != 0)
-        || expires.is_some_and(|ticks| ticks != 0 && ticks / 10_000 <= now_ms + MS_FROM_1601_TO_1970)
+        || expires.is_some_and(|ticks| ticks != 0 && ticks / FILETIME_TICKS_PER_MS <= now_ms + MS_FROM_1601_TO_1970)
         || first_value(user, ACCOUNT_LOCK).is_some_and(|text| text.eq_ignore_ascii_case("true"))
         || first_value(user, LOCKED_TIME) == Some(LOCKED_BY_ADMINISTRATOR)
 }

@@ -11,6 +11,14 @@ use crate::net;
 use crate::scenario::stage::Stage;
 use crate::state::HostId;
 
+const ETHERTYPE_OFFSET: usize = 12;
+const ETHERTYPE_IPV4: u16 = 0x0800;
+const IP_PROTOCOL_OFFSET: usize = 23;
+const IP_PROTOCOL_UDP: u8 = 17;
+const UDP_DESTINATION_PORT_OFFSET: usize = 36;
+const UDP_PAYLOAD_OFFSET: usize = 42;
+const WIREGUARD_DATA_MESSAGE: u32 = 4;
+
 /// The guests fill their pings with this byte.
 pub(crate) const MARKER_BYTE: u8 = 0xa5;
 const MARKER: [u8; 64] = [MARKER_BYTE; 64];
@@ -26,9 +34,11 @@ impl FrameCounts {
     /// The offsets are those of an Ethernet frame with an IPv4 header without options.
     fn add(&mut self, frame: &[u8]) {
         let has_bytes_at = |offset: usize, bytes: &[u8]| frame.get(offset..offset + bytes.len()) == Some(bytes);
-        let is_udp = has_bytes_at(12, &[0x08, 0x00]) && has_bytes_at(23, &[17]);
-        let is_wireguard_data =
-            is_udp && has_bytes_at(36, &WIREGUARD_PORT.to_be_bytes()) && has_bytes_at(42, &[4, 0, 0, 0]);
+        let is_udp = has_bytes_at(ETHERTYPE_OFFSET, &ETHERTYPE_IPV4.to_be_bytes())
+            && has_bytes_at(IP_PROTOCOL_OFFSET, &[IP_PROTOCOL_UDP]);
+        let is_wireguard_data = is_udp
+            && has_bytes_at(UDP_DESTINATION_PORT_OFFSET, &WIREGUARD_PORT.to_be_bytes())
+            && has_bytes_at(UDP_PAYLOAD_OFFSET, &WIREGUARD_DATA_MESSAGE.to_le_bytes());
         self.full_size_wireguard += usize::from(is_wireguard_data && frame.len() > MTU);
         self.with_marker += usize::from(memchr::memmem::find(frame, &MARKER).is_some());
     }

@@ -4,6 +4,16 @@ use std::collections::BTreeMap;
 
 use super::facts::{Facts, attribute, attributes, number};
 
+const LARGE_RESOURCE_FLAG: u8 = 0x80;
+const IRQ_DESCRIPTOR: u8 = 0x04;
+const IO_PORT_DESCRIPTOR: u8 = 0x08;
+const END_TAG: u8 = 0x0f;
+const FIXED_MEMORY32_DESCRIPTOR: u8 = 0x86;
+const DWORD_ADDRESS_SPACE: u8 = 0x87;
+const WORD_ADDRESS_SPACE: u8 = 0x88;
+const EXTENDED_IRQ_DESCRIPTOR: u8 = 0x89;
+const QWORD_ADDRESS_SPACE: u8 = 0x8a;
+
 /// The fields of the common table header that name the table's creator.
 const CREATOR_FIELDS: [&str; 5] =
     ["Oem ID", "Oem Table ID", "Oem Revision", "Asl Compiler ID", "Asl Compiler Revision"];
@@ -103,7 +113,7 @@ pub(crate) fn devices(facts: &mut Facts, sysfs: &str, objects: &[String], evalua
 fn resources(mut bytes: &[u8]) -> Vec<String> {
     let mut resources = Vec::new();
     while let Some(&tag) = bytes.first() {
-        let is_large = tag & 0x80 != 0;
+        let is_large = tag & LARGE_RESOURCE_FLAG != 0;
         let (kind, length) =
             if is_large { (tag, 3 + number(bytes, 1, 2) as usize) } else { (tag >> 3, 1 + usize::from(tag & 7)) };
         let read_field = |offset, length| number(bytes, offset, length);
@@ -113,18 +123,18 @@ fn resources(mut bytes: &[u8]) -> Vec<String> {
         };
         let trigger = |is_edge: bool| if is_edge { "edge" } else { "level" };
         resources.push(match kind {
-            0x04 => format!(
+            IRQ_DESCRIPTOR => format!(
                 "irq {} {}",
                 read_field(1, 2).trailing_zeros(),
                 trigger(length == 3 || read_field(3, 1) & 1 != 0)
             ),
-            0x08 => format!("io {:#x}+{:#x}", read_field(2, 2), read_field(7, 1)),
-            0x0f => break,
-            0x86 => format!("memory {:#x}+{:#x}", read_field(4, 4), read_field(8, 4)),
-            0x87 => window(4),
-            0x88 => window(2),
-            0x89 => format!("irq {} {}", read_field(5, 4), trigger(read_field(3, 1) & 2 != 0)),
-            0x8a => window(8),
+            IO_PORT_DESCRIPTOR => format!("io {:#x}+{:#x}", read_field(2, 2), read_field(7, 1)),
+            END_TAG => break,
+            FIXED_MEMORY32_DESCRIPTOR => format!("memory {:#x}+{:#x}", read_field(4, 4), read_field(8, 4)),
+            DWORD_ADDRESS_SPACE => window(4),
+            WORD_ADDRESS_SPACE => window(2),
+            EXTENDED_IRQ_DESCRIPTOR => format!("irq {} {}", read_field(5, 4), trigger(read_field(3, 1) & 2 != 0)),
+            QWORD_ADDRESS_SPACE => window(8),
             _ => format!("descriptor {kind:#x}"),
         });
         bytes = bytes.get(length..).unwrap_or_default();

@@ -4,6 +4,20 @@ use data_encoding::HEXLOWER;
 
 use super::facts::{Facts, attribute, attributes, number};
 
+const PCI_CLASS_DEVICE: usize = 0x0a;
+const PCI_REVISION_ID: usize = 8;
+const PCI_INTERRUPT_PIN: usize = 0x3d;
+const PCI_STATUS: usize = 6;
+const PCI_STATUS_CAP_LIST: u64 = 0x10;
+const PCI_CAPABILITY_LIST: usize = 0x34;
+const VIRTIO_VENDOR_ID: u64 = 0x1af4;
+const INTEL_VENDOR_ID: u64 = 0x8086;
+const PCI_CAP_ID_PM: u64 = 0x01;
+const PCI_CAP_ID_VNDR: u64 = 0x09;
+const PCI_CAP_ID_EXP: u64 = 0x10;
+const PCI_CAP_ID_MSIX: u64 = 0x11;
+const EXTENDED_CAPABILITIES_OFFSET: usize = 0x100;
+
 /// Adds the features by the names that Linux gives them, which explain the bits that differ in [`cpuid`].
 pub(crate) fn cpu(facts: &mut Facts, cpuinfo: &str, sysfs: &str) {
     for (name, words) in cpuinfo.lines().filter_map(|line| line.split_once(':')) {
@@ -57,7 +71,7 @@ pub(crate) fn smbios(facts: &mut Facts, decoded: &str) {
 }
 
 fn function_kind(config: &[u8]) -> String {
-    let kind = match (number(config, 0, 2), number(config, 2, 2), number(config, 0x0a, 2)) {
+    let kind = match (number(config, 0, 2), number(config, 2, 2), number(config, PCI_CLASS_DEVICE, 2)) {
         (_, _, 0x0600) => "host bridge",
         (_, _, 0x0601) => "LPC",
         (_, _, 0x0604) => "root port",
@@ -65,9 +79,9 @@ fn function_kind(config: &[u8]) -> String {
         (_, _, 0x0300) => "VGA",
         (_, _, 0x0c03) => "xHCI",
         (_, _, 0x0c05) => "SMBus",
-        (0x8086, 0x10d3, _) => "e1000e",
-        (0x8086, 0x25ab, _) => "watchdog",
-        (0x1af4, device @ 0x1040.., _) => return format!("virtio-{}", virtio_kind(device - 0x1040)),
+        (INTEL_VENDOR_ID, 0x10d3, _) => "e1000e",
+        (INTEL_VENDOR_ID, 0x25ab, _) => "watchdog",
+        (VIRTIO_VENDOR_ID, device @ 0x1040.., _) => return format!("virtio-{}", virtio_kind(device - 0x1040)),
         (vendor, device, _) => return format!("{vendor:04x}:{device:04x}"),
     };
     kind.to_owned()
@@ -85,8 +99,8 @@ fn virtio_kind(id: u64) -> String {
 pub(crate) fn pci(facts: &mut Facts, address: &str, config: &[u8], sysfs: &str) {
     let kind = function_kind(config);
     let mut add = |field: &str, value: String| facts.add("pci", &kind, field, value);
-    add("revision", number(config, 8, 1).to_string());
-    add("pin", name_of(&[(0, "none"), (1, "A"), (2, "B"), (3, "C"), (4, "D")], number(config, 0x3d, 1)));
+    add("revision", number(config, PCI_REVISION_ID, 1).to_string());
+    add("pin", name_of(&[(0, "none"), (1, "A"), (2, "B"), (3, "C"), (4, "D")], number(config, PCI_INTERRUPT_PIN, 1)));
     for (name, value) in attribute(sysfs, "pci", address, "uevent").iter().filter_map(|line| line.split_once('=')) {
         let fields = [("PCI_ID", "ID"), ("PCI_SUBSYS_ID", "subsystem"), ("PCI_CLASS", "class"), ("DRIVER", "driver")];
         if let Some((_, field)) = fields.iter().find(|(uevent_key, _)| *uevent_key == name) {
@@ -121,27 +135,35 @@ fn capabilities(config: &[u8]) -> Vec<(&'static str, String)> {
     const MAX_CAPABILITIES: usize = 48;
     let read_field = |offset, length| number(config, offset, length);
     let mut capability_facts = Vec::new();
-    let first_offset = if read_field(6, 2) & 0x10 != 0 { read_field(0x34, 1) as usize } else { 0 };
+    let first_offset = if read_field(PCI_STATUS, 2) & PCI_STATUS_CAP_LIST != 0 {
+        read_field(PCI_CAPABILITY_LIST, 1) as usize
+    } else {
+        0
+    };
     let offsets = std::iter::successors(Some(first_offset), |offset| Some(read_field(offset + 1, 1) as usize));
     for offset in offsets.take_while(|offset| *offset != 0).take(MAX_CAPABILITIES) {
         capability_facts.push(("capabilities", name_of(NAMES, read_field(offset, 1))));
         match read_field(offset, 1) {
-            0x01 => capability_facts.push(("PM capabilities", format!("{:#x}", read_field(offset + 2, 2)))),
-            0x09 if read_field(0, 2) == 0x1af4 => {
+            PCI_CAP_ID_PM => capability_facts.push(("PM capabilities", format!("{:#x}", read_field(offset + 2, 2)))),
+            PCI_CAP_ID_VNDR if read_field(0, 2) == VIRTIO_VENDOR_ID => {
                 capability_facts.push(("virtio structures", read_field(offset + 3, 1).to_string()))
             }
-            0x10 => {
+            PCI_CAP_ID_EXP => {
                 capability_facts.push(("Express type", format!("{:#x}", read_field(offset + 2, 2))));
                 capability_facts.push(("Express device", format!("{:#x}", read_field(offset + 4, 4))));
                 // The port number and the slot number depend on the address.
                 capability_facts.push(("Express link", format!("{:#x}", read_field(offset + 0x0c, 3))));
                 capability_facts.push(("Express slot", format!("{:#x}", read_field(offset + 0x14, 4) & 0x7_ffff)));
             }
-            0x11 => capability_facts.push(("MSI-X vectors", ((read_field(offset + 2, 2) & 0x7ff) + 1).to_string())),
+            PCI_CAP_ID_MSIX => {
+                capability_facts.push(("MSI-X vectors", ((read_field(offset + 2, 2) & 0x7ff) + 1).to_string()))
+            }
             _ => {}
         }
     }
-    let offsets = std::iter::successors(Some(0x100), |offset| Some((read_field(*offset, 4) >> 20) as usize));
+    let offsets = std::iter::successors(Some(EXTENDED_CAPABILITIES_OFFSET), |offset| {
+        Some((read_field(*offset, 4) >> 20) as usize)
+    });
     for offset in offsets
         .take_while(|offset| *offset != 0 && !matches!(read_field(*offset, 2), 0 | 0xffff))
         .take(MAX_CAPABILITIES)

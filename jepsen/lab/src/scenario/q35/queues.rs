@@ -15,6 +15,14 @@ use crate::scenario::table::Table;
 use crate::state::{HostId, LabState};
 use crate::{clock, net};
 
+const ETHERTYPE_ARP: u16 = 0x0806;
+const ETHERTYPE_RARP: u16 = 0x8035;
+
+const SOURCE_MAC_OFFSET: usize = 6;
+const ETHERTYPE_OFFSET: usize = 12;
+const ARP_SENDER_IP_OFFSET: usize = 28;
+const ARP_TARGET_IP_OFFSET: usize = 38;
+
 const VM: &str = "queues1";
 const SOURCE: HostId = HostId(1);
 const TARGET: HostId = HostId(2);
@@ -136,12 +144,13 @@ enum Frame {
 /// Linux removes the VLAN tag before a packet socket sees the frame, so the source address identifies the VLAN.
 fn classify(frame: &[u8]) -> Option<Frame> {
     let has_bytes_at = |offset: usize, bytes: &[u8]| frame.get(offset..offset + bytes.len()) == Some(bytes);
-    let is_gratuitous_arp =
-        has_bytes_at(12, &[0x08, 0x06]) && has_bytes_at(28, &VLAN_ADDRESS) && has_bytes_at(38, &VLAN_ADDRESS);
-    match has_bytes_at(6, &VLAN_MAC) {
+    let is_gratuitous_arp = has_bytes_at(ETHERTYPE_OFFSET, &ETHERTYPE_ARP.to_be_bytes())
+        && has_bytes_at(ARP_SENDER_IP_OFFSET, &VLAN_ADDRESS)
+        && has_bytes_at(ARP_TARGET_IP_OFFSET, &VLAN_ADDRESS);
+    match has_bytes_at(SOURCE_MAC_OFFSET, &VLAN_MAC) {
         true if is_gratuitous_arp => Some(Frame::VlanAnnouncement),
         true => Some(Frame::OtherOnVlan),
-        false => has_bytes_at(12, &[0x80, 0x35]).then_some(Frame::Rarp),
+        false => has_bytes_at(ETHERTYPE_OFFSET, &ETHERTYPE_RARP.to_be_bytes()).then_some(Frame::Rarp),
     }
 }
 

@@ -14,11 +14,14 @@ use crate::rejection::Rejection;
 use crate::state::{RunStrategy, StopMode, VmMetadata, VmScheduling, VmSpec};
 use crate::storage::{DiskId, own_disks_of};
 
+const TIMEOUT_RANGE_S: std::ops::RangeInclusive<u32> = 1..=2 * 3600;
+const INTERVAL_RANGE_MINUTES: std::ops::RangeInclusive<u32> = 60..=366 * 24 * 60;
+
 const DRILLS_MAX: usize = 16;
 
 fn check_condition(check: &DrillCheck) -> RuleResult {
     match &check.console_text {
-        _ if !(1..=2 * 3600).contains(&check.timeout_s) => {
+        _ if !TIMEOUT_RANGE_S.contains(&check.timeout_s) => {
             Err(validate::invalid("drill timeout", reasons::DRILL_TIMEOUT_OUT_OF_RANGE))
         }
         Some(text) if text.trim().is_empty() => Err(validate::invalid("console text", reasons::VALUE_EMPTY)),
@@ -28,7 +31,7 @@ fn check_condition(check: &DrillCheck) -> RuleResult {
 }
 
 pub(super) fn check_schedule(schedule: &DrillSchedule) -> RuleResult {
-    match (60..=366 * 24 * 60).contains(&schedule.interval_minutes) {
+    match INTERVAL_RANGE_MINUTES.contains(&schedule.interval_minutes) {
         true => check_condition(&schedule.check),
         false => Err(validate::invalid("drill interval", reasons::DRILL_INTERVAL_OUT_OF_RANGE)),
     }

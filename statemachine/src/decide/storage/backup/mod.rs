@@ -21,6 +21,8 @@ use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, validate};
 use crate::reasons;
 
+const BACKUP_ID_HEX_DIGITS: usize = 64;
+
 pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &BackupCommand) -> RuleResult<Decided> {
     Draft::decide(context, |draft| run_rule(draft, command))
 }
@@ -103,7 +105,7 @@ command_table! {
 }
 
 fn check_backup_id(id: &str) -> RuleResult {
-    match id.len() == 64 && id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+    match id.len() == BACKUP_ID_HEX_DIGITS && id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         true => Ok(()),
         false => Err(validate::invalid("backup id", reasons::BACKUP_ID_INVALID)),
     }

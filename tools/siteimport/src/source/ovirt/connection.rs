@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 use crate::{Error, Result};
 
+const STATUS_NO_RESPONSE: u16 = 0;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A large engine takes this long for its list of VMs.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
@@ -84,7 +86,10 @@ pub(super) fn transport_error(error: &reqwest::Error) -> Error {
     let server = error.url().map_or("the source".to_owned(), |url| url.origin().ascii_serialization());
     let cause = if error.is_timeout() { "the request timed out".to_owned() } else { cause(error) };
     if !cause.contains("certificate") {
-        return Error::Source { status: 0, detail: format!("cannot reach {server}: {cause}; check the network") };
+        return Error::Source {
+            status: STATUS_NO_RESPONSE,
+            detail: format!("cannot reach {server}: {cause}; check the network"),
+        };
     }
     Error::failed(format!(
         "cannot trust {server}: {cause}; use the name in its certificate, and give its CA with --engine-ca \
@@ -120,7 +125,7 @@ pub(crate) fn fault_detail(tree: &Value) -> String {
 }
 
 pub(super) fn is_transient(error: &Error) -> bool {
-    matches!(error, Error::Source { status: 0 | 502..=504, .. })
+    matches!(error, Error::Source { status: STATUS_NO_RESPONSE | 502..=504, .. })
 }
 
 /// The engine has one status for all conflicts, and describes those that pass only in its text.

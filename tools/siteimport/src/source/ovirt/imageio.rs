@@ -19,6 +19,8 @@ use crate::error::if_found;
 use crate::source::{DiskReader, Extent};
 use crate::{Error, Result};
 
+const STATUS_NO_RESPONSE: u16 = 0;
+
 /// After this, the engine ends the transfer of a killed importer, and unlocks the disk.
 const INACTIVITY_TIMEOUT_S: u32 = 120;
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -143,13 +145,13 @@ impl<'a> Download<'a> {
         loop {
             let url = self.url.borrow().clone();
             match attempt(url).await {
-                Err(Error::Source { status: 0 | 401 | 403 | 502..=504, .. })
+                Err(Error::Source { status: STATUS_NO_RESPONSE | 401 | 403 | 502..=504, .. })
                     if first_failure.get_or_insert_with(Instant::now).elapsed() < RETRY_TIMEOUT => {}
                 result => return result,
             }
             tokio::time::sleep(RETRY_DELAY).await;
             match self.reconnect().await {
-                Ok(()) | Err(Error::Source { status: 0, .. }) => {}
+                Ok(()) | Err(Error::Source { status: STATUS_NO_RESPONSE, .. }) => {}
                 Err(error) => return Err(error),
             }
         }

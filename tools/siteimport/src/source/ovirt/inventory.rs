@@ -11,6 +11,8 @@ use crate::error::if_found;
 use crate::inventory::{Inventory, items, take};
 use crate::{Error, Reporter, Result};
 
+const RESPONSES_PER_PROGRESS_REPORT: u64 = 32;
+
 const PARALLEL_REQUESTS: usize = 8;
 const ACTIVITY: &str = "inventory";
 /// A plan without these would be misleading.
@@ -99,7 +101,7 @@ impl Reader<'_> {
         let requests = futures::stream::iter(paths).map(async |path| (connection.get(&path).await, path));
         let mut responses = requests.buffered(PARALLEL_REQUESTS);
         while let Some((response, path)) = responses.next().await {
-            if done % 32 == 0 {
+            if done % RESPONSES_PER_PROGRESS_REPORT == 0 {
                 self.reporter.activity(ACTIVITY, &format!("reading {pattern}"), done, total);
             }
             done += 1;

@@ -11,6 +11,9 @@ use statemachine::state::{
     CpuPolicy, MemoryPages, OnPanic, OnWatchdog, OsKind, ReleaseClass, RunStrategy, TokenPurpose,
 };
 
+/// Below `u64::MAX`, so that the conversion does not saturate.
+const SIZE_LIMIT_BYTES: f64 = 1e19;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     #[value(alias = "wide")]
@@ -296,7 +299,7 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
         _ => return Err(invalid()),
     };
     let bytes = number.trim().parse::<f64>().map_err(|_| invalid())? * (1u64 << shift) as f64;
-    (0.0..1e19).contains(&bytes).then_some(bytes.ceil() as u64).ok_or_else(invalid)
+    (0.0..SIZE_LIMIT_BYTES).contains(&bytes).then_some(bytes.ceil() as u64).ok_or_else(invalid)
 }
 
 /// Returns kbit/s, and 0 for no limit. The unit is required, because other products default to different ones.

@@ -18,6 +18,8 @@ use crate::args::Format;
 use crate::exit::Failure;
 use crate::output::{self, Show, Table, or_dash};
 
+const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[2J";
+
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Long enough for two samples, even if a host is late.
@@ -30,8 +32,7 @@ pub(crate) async fn run(context: &Context, count: usize, once: bool) -> Result<(
         if once {
             return output::show(context.format, &load);
         }
-        // Clear the screen and draw from the top.
-        output::print(&format!("\u{1b}[H\u{1b}[2J{}", output::text_of(context.format, &load)?))?;
+        output::print(&format!("{CLEAR_SCREEN}{}", output::text_of(context.format, &load)?))?;
         tokio::select! {
             () = tokio::time::sleep(REFRESH_INTERVAL) => {}
             _ = tokio::signal::ctrl_c() => return Ok(()),

@@ -2,6 +2,9 @@
 
 use std::net::SocketAddr;
 
+const UID_COLUMN: usize = 7;
+const ENDPOINT_COLUMNS: std::ops::Range<usize> = 1..3;
+
 /// Whether a connection to 127.0.0.1:`port` comes from a process of the same user.
 pub(crate) fn is_from_same_user(peer: SocketAddr, port: u16) -> bool {
     let connections = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
@@ -14,7 +17,7 @@ fn connection_uid(connections: &str, source_port: u16, destination_port: u16) ->
     let endpoints = [format!("0100007F:{source_port:04X}"), format!("0100007F:{destination_port:04X}")];
     connections.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        (fields.get(1..3)? == endpoints).then(|| fields.get(7)?.parse().ok())?
+        (fields.get(ENDPOINT_COLUMNS)? == endpoints).then(|| fields.get(UID_COLUMN)?.parse().ok())?
     })
 }
 

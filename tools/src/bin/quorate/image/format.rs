@@ -2,6 +2,19 @@
 
 use statemachine::storage::ImageFormat;
 
+const VHD_DISK_TYPE_OFFSET: usize = 63;
+const VHD_TYPE_DYNAMIC: u8 = 3;
+const VHD_TYPE_FIXED: u8 = 2;
+const QCOW2_CRYPT_METHOD_OFFSET: usize = 32;
+const VMDK_DESCRIPTOR_SECTOR_OFFSET: usize = 28;
+const VDI_SIGNATURE_OFFSET: usize = 64;
+const TAR_MAGIC_OFFSET: usize = 257;
+const ISO_IDENTIFIER_OFFSET: usize = 0x8001;
+const QCOW2_SNAPSHOT_COUNT_OFFSET: usize = 60;
+const TAR_HEADER_BYTES: usize = 512;
+const TAR_CHECKSUM_START: usize = 148;
+const TAR_CHECKSUM_END: usize = 156;
+
 /// The size of a VHD's footer, which a dynamic one repeats at its start.
 pub(crate) const VHD_FOOTER_BYTES: u64 = 512;
 
@@ -40,7 +53,8 @@ pub(crate) fn detect(header: &[u8], trailer: &[u8]) -> Result<Container, &'stati
     if let Some((_, decompressor)) = COMPRESSIONS.iter().find(|(magic, _)| has_magic(0, magic)) {
         return Ok(Container::Compressed(*decompressor));
     }
-    let vhd_type = |footer: &[u8]| footer.get(63).copied().filter(|_| footer.starts_with(b"conectix"));
+    let vhd_type =
+        |footer: &[u8]| footer.get(VHD_DISK_TYPE_OFFSET).copied().filter(|_| footer.starts_with(b"conectix"));
     let text = String::from_utf8_lossy(&header[..header.len().min(64)]).trim_start().to_ascii_lowercase();
     match () {
         // The fourth byte is the block size, and the signature of the first block follows.
@@ -50,20 +64,27 @@ pub(crate) fn detect(header: &[u8], trailer: &[u8]) -> Result<Container, &'stati
         () if has_magic(0, b"QFI\xfb\0\0\0\x01") => {
             Err("it is a qcow version 1 image; run `qemu-img convert -f qcow -O qcow2 IMAGE NEW` first")
         }
-        () if has_magic(0, b"QFI\xfb") && (has_magic(32, b"\0\0\0\x01") || has_magic(32, b"\0\0\0\x02")) => Err(
-            "it is encrypted; run `qemu-img convert --object secret,id=key,file=PASSPHRASE_FILE -O qcow2 --image-opts \
+        () if has_magic(0, b"QFI\xfb")
+            && (has_magic(QCOW2_CRYPT_METHOD_OFFSET, b"\0\0\0\x01")
+                || has_magic(QCOW2_CRYPT_METHOD_OFFSET, b"\0\0\0\x02")) =>
+        {
+            Err(
+                "it is encrypted; run `qemu-img convert --object secret,id=key,file=PASSPHRASE_FILE -O qcow2 --image-opts \
              driver=qcow2,encrypt.key-secret=key,file.filename=IMAGE NEW` first",
-        ),
+            )
+        }
         () if has_magic(0, b"QFI\xfb") => Ok(Container::Image(ImageFormat::Qcow2)),
         // No embedded descriptor: VMware sets its offset to 0, and qemu-img leaves its sectors empty.
-        () if has_magic(0, b"KDMV") && (has_magic(28, &[0; 8]) || has_magic(512, &[0])) => Err(
-            "it is one extent of a split VMDK; run `qemu-img convert -O qcow2 DESCRIPTOR NEW` on the .vmdk without a \
+        () if has_magic(0, b"KDMV") && (has_magic(VMDK_DESCRIPTOR_SECTOR_OFFSET, &[0; 8]) || has_magic(512, &[0])) => {
+            Err(
+                "it is one extent of a split VMDK; run `qemu-img convert -O qcow2 DESCRIPTOR NEW` on the .vmdk without a \
              number first",
-        ),
+            )
+        }
         () if has_magic(0, b"KDMV") => Ok(Container::Image(ImageFormat::Vmdk)),
         () if has_magic(0, b"vhdxfile") => Ok(Container::Image(ImageFormat::Vhdx)),
-        () if has_magic(64, b"\x7f\x10\xda\xbe") => Ok(Container::Image(ImageFormat::Vdi)),
-        () if vhd_type(header) == Some(3) => Ok(Container::DynamicVhd),
+        () if has_magic(VDI_SIGNATURE_OFFSET, b"\x7f\x10\xda\xbe") => Ok(Container::Image(ImageFormat::Vdi)),
+        () if vhd_type(header) == Some(VHD_TYPE_DYNAMIC) => Ok(Container::DynamicVhd),
         // qemu-img would ignore the parent.
         () if vhd_type(header).is_some() => Err("it is a differencing VHD; merge it into its parent in Hyper-V first"),
         () if has_magic(0, b"# Disk DescriptorFile") && !has_single_flat_extent(header) => Err(
@@ -87,7 +108,7 @@ pub(crate) fn detect(header: &[u8], trailer: &[u8]) -> Result<Container, &'stati
             Err("it is a ZIP, 7z, RAR or lzop archive; unpack it first")
         }
         () if has_magic(0, b"VMA\0") => Err("it is a backup of Proxmox VE; unpack it with `vma extract` first"),
-        () if has_magic(257, b"ustar") || has_tar_checksum(header) => {
+        () if has_magic(TAR_MAGIC_OFFSET, b"ustar") || has_tar_checksum(header) => {
             Err("it is a tar archive; unpack it first, or import an OVA with `quorate import FILE --upload`")
         }
         () if text.starts_with("<!doctype") || text.starts_with("<html") => {
@@ -95,8 +116,10 @@ pub(crate) fn detect(header: &[u8], trailer: &[u8]) -> Result<Container, &'stati
         }
         () if text.starts_with("<?xml") => Err("it is an XML document, such as a server's error; download it again"),
         () if text.starts_with("version https://git-lfs") => Err("it is a Git LFS pointer; run `git lfs pull` first"),
-        () if vhd_type(trailer) == Some(2) => Ok(Container::FixedVhd),
-        () if has_magic(0x8001, b"CD001") || has_magic(0x8001, b"BEA01") => Ok(Container::Image(ImageFormat::Iso)),
+        () if vhd_type(trailer) == Some(VHD_TYPE_FIXED) => Ok(Container::FixedVhd),
+        () if has_magic(ISO_IDENTIFIER_OFFSET, b"CD001") || has_magic(ISO_IDENTIFIER_OFFSET, b"BEA01") => {
+            Ok(Container::Image(ImageFormat::Iso))
+        }
         () => Ok(Container::Image(ImageFormat::Raw)),
     }
 }
@@ -110,12 +133,23 @@ fn has_single_flat_extent(descriptor: &[u8]) -> bool {
 
 /// A V7 archive has no signature. Its header has the sum of its bytes in octal, with that field counted as spaces.
 fn has_tar_checksum(start: &[u8]) -> bool {
-    let Some(header) = start.get(..512) else { return false };
-    let checksum: u32 = header[..148].iter().chain(&[b' '; 8]).chain(&header[156..]).map(|byte| u32::from(*byte)).sum();
-    u32::from_str_radix(String::from_utf8_lossy(&header[148..156]).trim_matches([' ', '\0']), 8) == Ok(checksum)
+    let Some(header) = start.get(..TAR_HEADER_BYTES) else { return false };
+    let checksum: u32 = header[..TAR_CHECKSUM_START]
+        .iter()
+        .chain(&[b' '; 8])
+        .chain(&header[TAR_CHECKSUM_END..])
+        .map(|byte| u32::from(*byte))
+        .sum();
+    u32::from_str_radix(
+        String::from_utf8_lossy(&header[TAR_CHECKSUM_START..TAR_CHECKSUM_END]).trim_matches([' ', '\0']),
+        8,
+    ) == Ok(checksum)
 }
 
 /// The number of internal snapshots of a qcow2 image, which a conversion drops.
 pub(crate) fn internal_snapshots(qcow2_start: &[u8]) -> u32 {
-    qcow2_start.get(60..).and_then(<[u8]>::first_chunk).map_or(0, |count| u32::from_be_bytes(*count))
+    qcow2_start
+        .get(QCOW2_SNAPSHOT_COUNT_OFFSET..)
+        .and_then(<[u8]>::first_chunk)
+        .map_or(0, |count| u32::from_be_bytes(*count))
 }

@@ -3,6 +3,15 @@
 use super::drive::Drive;
 use crate::devices::ahci::request::{CommandFis, FisKind};
 
+const FIS_COUNT: usize = 12;
+const FIS_COUNT_HIGH: usize = 13;
+const FIS_FEATURES: usize = 3;
+const FIS_FEATURES_HIGH: usize = 11;
+const FIS_DEVICE: usize = 7;
+const FIS_LOG_ADDRESS: usize = 4;
+const FIS_LOG_PAGE: usize = 5;
+const FIS_LOG_PAGE_HIGH: usize = 9;
+
 /// The unit of IDENTIFY data, log pages and TRIM range lists, whatever the sector size.
 pub(crate) const PAGE_BYTES: usize = 512;
 /// The longest TRIM range list. Linux sends one logical sector, which can have 4096 bytes.
@@ -94,11 +103,11 @@ impl CommandFis {
     }
 
     fn features(&self) -> u16 {
-        u16::from_le_bytes([self.0[3], self.0[11]])
+        u16::from_le_bytes([self.0[FIS_FEATURES], self.0[FIS_FEATURES_HIGH]])
     }
 
     fn count(&self) -> u16 {
-        u16::from_le_bytes([self.0[12], self.0[13]])
+        u16::from_le_bytes([self.0[FIS_COUNT], self.0[FIS_COUNT_HIGH]])
     }
 
     fn lba(&self) -> u64 {
@@ -109,12 +118,12 @@ impl CommandFis {
     /// A count of zero means 256 sectors. CHS addressing is not supported.
     fn extent_28(&self, drive: &Drive) -> Result<Extent, u8> {
         const IS_LBA: u8 = 1 << 6;
-        let device = self.0[7];
+        let device = self.0[FIS_DEVICE];
         if device & IS_LBA == 0 {
             return Err(error::ABORTED);
         }
         let lba = self.lba() & 0xff_ffff | u64::from(device & 0xf) << 24;
-        drive.extent(lba, u64::from(self.0[12].wrapping_sub(1)) + 1)
+        drive.extent(lba, u64::from(self.0[FIS_COUNT].wrapping_sub(1)) + 1)
     }
 
     /// A count of zero means 65,536 sectors. NCQ commands have the count in the features field.
@@ -135,7 +144,7 @@ impl CommandFis {
             FisKind::Unknown => return Err(error::ABORTED),
         };
         // AHCI requires the tag to equal the slot.
-        if self.is_queued() && self.0[12] >> 3 != slot {
+        if self.is_queued() && self.0[FIS_COUNT] >> 3 != slot {
             return Err(error::ABORTED);
         }
         let action = match code {
@@ -152,7 +161,9 @@ impl CommandFis {
             WRITE_DMA_FUA_EXT | WRITE_MULTIPLE_FUA_EXT => {
                 Action::Write { extent: self.extent_48(drive)?, is_fua: true }
             }
-            WRITE_FPDMA_QUEUED => Action::Write { extent: self.extent_48(drive)?, is_fua: self.0[7] & QUEUED_FUA != 0 },
+            WRITE_FPDMA_QUEUED => {
+                Action::Write { extent: self.extent_48(drive)?, is_fua: self.0[FIS_DEVICE] & QUEUED_FUA != 0 }
+            }
             // Only the range is verified, because an image has no medium defects to find.
             READ_VERIFY => self.extent_28(drive).map(|_| Action::Nothing)?,
             READ_VERIFY_EXT => self.extent_48(drive).map(|_| Action::Nothing)?,
@@ -167,13 +178,13 @@ impl CommandFis {
             }
             IDENTIFY_DEVICE => Action::Identify,
             // Every log has a single page.
-            READ_LOG_EXT if self.count() == 1 && [self.0[5], self.0[9]] == [0, 0] => {
-                Action::ReadLog { address: self.0[4] }
+            READ_LOG_EXT if self.count() == 1 && [self.0[FIS_LOG_PAGE], self.0[FIS_LOG_PAGE_HIGH]] == [0, 0] => {
+                Action::ReadLog { address: self.0[FIS_LOG_ADDRESS] }
             }
-            SET_MULTIPLE_MODE if self.0[12].count_ones() <= 1 && self.0[12] <= MAX_MULTIPLE_SECTORS => {
-                Action::SetMultiple { sectors: self.0[12] }
+            SET_MULTIPLE_MODE if self.0[FIS_COUNT].count_ones() <= 1 && self.0[FIS_COUNT] <= MAX_MULTIPLE_SECTORS => {
+                Action::SetMultiple { sectors: self.0[FIS_COUNT] }
             }
-            SET_FEATURES => set_features(self.0[3])?,
+            SET_FEATURES => set_features(self.0[FIS_FEATURES])?,
             EXECUTE_DIAGNOSTIC => Action::Diagnose,
             _ => return Err(error::ABORTED),
         };

@@ -8,6 +8,20 @@ use crate::devices::ahci::fis::FIS_BYTES;
 use crate::devices::block::config::{Geometry, SECTOR_BYTES};
 use crate::devices::scsi::identity::text;
 
+const WORD_LBA28_SECTORS: usize = 60;
+const WORD_LBA48_SECTORS: usize = 100;
+const WORD_SECTOR_SIZE: usize = 117;
+const WORD_INTEGRITY: usize = 255;
+const WORD_MULTIPLE: usize = 59;
+const WORD_ENABLED_FEATURES: usize = 85;
+const WORD_SECTOR_LAYOUT: usize = 106;
+const WORD_TRIM: usize = 169;
+const WORD_SERIAL: usize = 10;
+const WORD_FIRMWARE: usize = 23;
+const WORD_MODEL: usize = 27;
+const MAX_CYLINDERS: u64 = 16383;
+const MAX_LBA28_SECTORS: u64 = 0x0fff_ffff;
+
 const LOG_DIRECTORY: u8 = 0x00;
 const LOG_NCQ_ERROR: u8 = 0x10;
 /// Marks a word of the IDENTIFY data as valid.
@@ -118,28 +132,30 @@ impl Drive {
         let mut put = |word: usize, bytes: &[u8]| page[word * 2..][..bytes.len()].copy_from_slice(bytes);
         let has_long_sectors = u64::from(*sector_bytes) > SECTOR_BYTES;
         let variable_words = [
-            (1, (self.sectors / u64::from(HEADS * SECTORS_PER_TRACK)).clamp(2, 16383) as u16),
-            (59, 0x0100 | u16::from(self.multiple)),
-            (85, POWER_MANAGEMENT | if self.has_write_cache { WRITE_CACHE } else { 0 }),
-            (106, WORD_VALID | if has_long_sectors { LONG_SECTORS } else { 0 }),
-            (169, u16::from(has_trim)),
+            (1, (self.sectors / u64::from(HEADS * SECTORS_PER_TRACK)).clamp(2, MAX_CYLINDERS) as u16),
+            (WORD_MULTIPLE, 0x0100 | u16::from(self.multiple)),
+            (WORD_ENABLED_FEATURES, POWER_MANAGEMENT | if self.has_write_cache { WRITE_CACHE } else { 0 }),
+            (WORD_SECTOR_LAYOUT, WORD_VALID | if has_long_sectors { LONG_SECTORS } else { 0 }),
+            (WORD_TRIM, u16::from(has_trim)),
         ];
         for (word, value) in FIXED_IDENTIFY_WORDS.into_iter().chain(variable_words) {
             put(word, &value.to_le_bytes());
         }
-        put(60, &(self.sectors.min(0x0fff_ffff) as u32).to_le_bytes());
-        put(100, &self.sectors.to_le_bytes());
+        put(WORD_LBA28_SECTORS, &(self.sectors.min(MAX_LBA28_SECTORS) as u32).to_le_bytes());
+        put(WORD_LBA48_SECTORS, &self.sectors.to_le_bytes());
         if has_long_sectors {
-            put(117, &(sector_bytes / 2).to_le_bytes());
+            put(WORD_SECTOR_SIZE, &(sector_bytes / 2).to_le_bytes());
         }
         let (revision, model) = if *is_qemu { ("2.5+", "QEMU HARDDISK") } else { ("1.0", "Quorate Disk") };
-        for (word, value, len) in [(10, serial.as_str(), 20), (23, revision, 8), (27, model, 40)] {
+        for (word, value, len) in
+            [(WORD_SERIAL, serial.as_str(), 20), (WORD_FIRMWARE, revision, 8), (WORD_MODEL, model, 40)]
+        {
             // The first character is in the upper half of its word.
             let mut field = text(value, len);
             field.as_chunks_mut::<2>().0.iter_mut().for_each(|pair| pair.reverse());
             put(word, &field);
         }
-        put(255, &[HAS_CHECKSUM]);
+        put(WORD_INTEGRITY, &[HAS_CHECKSUM]);
         with_checksum(page)
     }
 

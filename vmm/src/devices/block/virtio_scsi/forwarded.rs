@@ -13,6 +13,9 @@ use crate::devices::scsi::command::opcode;
 use crate::memory::GuestMemory;
 use crate::virtio::{Chain, Segments};
 
+const VPD_SERIAL_NUMBER: u8 = 0x80;
+const VPD_DEVICE_ID: u8 = 0x83;
+
 const PERSISTENT_RESERVE_IN: u8 = 0x5e;
 const PERSISTENT_RESERVE_OUT: u8 = 0x5f;
 
@@ -29,7 +32,7 @@ pub(in crate::devices::block) struct ForwardedCommand {
 /// The other VPD pages describe the limits of the emulated disk, which executes the data commands.
 fn is_forwarded(command: Command) -> bool {
     match command.opcode() {
-        opcode::INQUIRY => command.u8(1) & 1 == 0 || matches!(command.u8(2), 0x80 | 0x83),
+        opcode::INQUIRY => command.u8(1) & 1 == 0 || matches!(command.u8(2), VPD_SERIAL_NUMBER | VPD_DEVICE_ID),
         code => matches!(code, PERSISTENT_RESERVE_IN | PERSISTENT_RESERVE_OUT),
     }
 }

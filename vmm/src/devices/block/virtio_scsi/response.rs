@@ -8,6 +8,9 @@ use virtio_bindings::virtio_scsi::{
 use crate::devices::block::request::{Operation, Status};
 use crate::devices::scsi::Sense;
 
+const STATUS_OFFSET: usize = 10;
+const RESPONSE_OFFSET: usize = 11;
+
 /// The size of the fields before the sense data.
 const FIELDS_BYTES: usize = 12;
 pub const RESPONSE_BYTES: usize = FIELDS_BYTES + VIRTIO_SCSI_SENSE_DEFAULT_SIZE as usize;
@@ -79,7 +82,7 @@ pub(super) fn encode(response: u32, status: u8, sense: &[u8], residual: u32) -> 
     let mut bytes = vec![0; RESPONSE_BYTES];
     bytes[0] = sense.len() as u8;
     bytes[4..8].copy_from_slice(&residual.to_le_bytes());
-    (bytes[10], bytes[11]) = (status, response as u8);
+    (bytes[STATUS_OFFSET], bytes[RESPONSE_OFFSET]) = (status, response as u8);
     bytes[FIELDS_BYTES..][..sense.len()].copy_from_slice(sense);
     bytes
 }

@@ -2,6 +2,14 @@
 
 use pnet_base::MacAddr;
 
+const WORD_COMPATIBILITY: usize = 0x03;
+const WORD_IMAGE_VERSION: usize = 0x05;
+const WORD_INIT_CONTROL_1: usize = 0x0a;
+const WORD_SUBSYSTEM_ID: usize = 0x0b;
+const WORD_SUBSYSTEM_VENDOR: usize = 0x0c;
+const WORD_DEVICE_ID: usize = 0x0d;
+const WORD_ALTERNATE_MAC: usize = 0x37;
+
 pub(crate) const VENDOR_ID: u16 = 0x8086;
 pub(crate) const DEVICE_ID: u16 = 0x10d3;
 
@@ -27,17 +35,17 @@ pub(crate) fn word(mac: MacAddr, is_version_3: bool, address: usize) -> u16 {
         *word = u16::from_le_bytes(*bytes);
     }
     // Compatibility: a network adapter with a single port.
-    words[0x03] = 0x0420;
+    words[WORD_COMPATIBILITY] = 0x0420;
     // No LED configuration, so drivers use their default.
     words[0x04] = ERASED;
     // Image version 2.1.0.
-    words[0x05] = 0x2010;
+    words[WORD_IMAGE_VERSION] = 0x2010;
     // Initialization control 1: full duplex, and the IDs that follow are valid.
-    words[0x0a] = 0x026b;
-    (words[0x0c], words[0x0b]) = subsystem(mac, is_version_3);
-    words[0x0d] = DEVICE_ID;
+    words[WORD_INIT_CONTROL_1] = 0x026b;
+    (words[WORD_SUBSYSTEM_VENDOR], words[WORD_SUBSYSTEM_ID]) = subsystem(mac, is_version_3);
+    words[WORD_DEVICE_ID] = DEVICE_ID;
     // Word 0x0f stays zero: no manageability firmware shares the port. No alternate MAC address either.
-    words[0x37] = ERASED;
+    words[WORD_ALTERNATE_MAC] = ERASED;
     if is_version_3 {
         // PCI Express control: five MSI-X vectors.
         words[0x1b] = 0x460b;

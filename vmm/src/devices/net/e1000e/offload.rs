@@ -10,6 +10,9 @@ use super::filter::{TAG_BYTES, TYPE_OFFSET};
 use super::ring::Entry;
 use crate::devices::net::header::FrameHeader;
 
+const TCP_DATA_OFFSET: usize = 12;
+const TCP_FLAGS: usize = 13;
+
 /// The minimum Ethernet frame size, without the CRC.
 pub(crate) const MIN_PADDED_FRAME_BYTES: usize = 60;
 
@@ -92,7 +95,7 @@ impl Context {
         let tcp_start = usize::from(self.transport_start);
         let (before_tcp, tcp) = frame.split_at_mut_checked(tcp_start)?;
         let ip = before_tcp.get_mut(ip_start..)?;
-        let tcp_header_bytes = usize::from(tcp.get(12)? >> 4) * 4;
+        let tcp_header_bytes = usize::from(tcp.get(TCP_DATA_OFFSET)? >> 4) * 4;
         if !self.is_tcp || self.mss == 0 || !(TCP_HEADER_BYTES..=tcp.len()).contains(&tcp_header_bytes) {
             return None;
         }
@@ -111,7 +114,7 @@ impl Context {
         };
         let pseudo_header_checksum = fold_carries(u64::from(get(tcp, TCP_CHECKSUM)?) + tcp.len() as u64);
         write_be16(tcp, TCP_CHECKSUM, pseudo_header_checksum)?;
-        let ecn = if tcp[13] & TCP_FLAG_CWR != 0 { VIRTIO_NET_HDR_GSO_ECN } else { 0 };
+        let ecn = if tcp[TCP_FLAGS] & TCP_FLAG_CWR != 0 { VIRTIO_NET_HDR_GSO_ECN } else { 0 };
         Some(FrameHeader {
             flags: VIRTIO_NET_HDR_F_NEEDS_CSUM as u8,
             gso_type: (gso_type | ecn) as u8,

@@ -15,6 +15,14 @@ use crate::devices::net::config::{MAX_FRAME_BYTES, MIN_FRAME_BYTES};
 use crate::devices::net::header::FrameHeader;
 use crate::memory::GuestMemory;
 
+const COMMAND_OFFSET: usize = 11;
+const OPTIONS_OFFSET: usize = 13;
+const LEGACY_CSS_OFFSET: usize = 13;
+const LEGACY_CSO_OFFSET: usize = 10;
+const TYPE_AND_LENGTH_OFFSET: usize = 10;
+const VLAN_LOW_OFFSET: usize = 14;
+const VLAN_HIGH_OFFSET: usize = 15;
+
 /// Bounds the work for one frame. Drivers use at most about 64.
 const MAX_DESCRIPTORS: u32 = 256;
 
@@ -46,15 +54,15 @@ struct Descriptor(Entry);
 
 impl Descriptor {
     fn has(&self, command: u8) -> bool {
-        self.0[11] & command != 0
+        self.0[COMMAND_OFFSET] & command != 0
     }
 
     fn is_context(&self) -> bool {
-        self.has(COMMAND_DEXT) && self.0[10] >> 4 == 0
+        self.has(COMMAND_DEXT) && self.0[TYPE_AND_LENGTH_OFFSET] >> 4 == 0
     }
 
     fn buffer_bytes(&self) -> usize {
-        let high = if self.has(COMMAND_DEXT) { self.0[10] & 0xf } else { 0 };
+        let high = if self.has(COMMAND_DEXT) { self.0[TYPE_AND_LENGTH_OFFSET] & 0xf } else { 0 };
         u32::from_le_bytes([self.0[8], self.0[9], high, 0]) as usize
     }
 }
@@ -139,24 +147,27 @@ fn assemble_frame(
     let mut header = FrameHeader::default();
     if !first.has(COMMAND_DEXT) {
         if last.has(COMMAND_IC_OR_TSE) {
-            offload::insert_checksum(frame, last.0[13], last.0[10], 0)?;
+            offload::insert_checksum(frame, last.0[LEGACY_CSS_OFFSET], last.0[LEGACY_CSO_OFFSET], 0)?;
         }
     } else if first.has(COMMAND_IC_OR_TSE) {
         header = by_kind.segmentation.unwrap_or(latest_context).prepare_segmentation(frame)?;
     } else {
         // A driver that assumes a single context may also use a segmentation context for small TCP segments.
         let context = by_kind.checksum.filter(|_| !latest_context.matches_tcp(frame)).unwrap_or(latest_context);
-        if first.0[13] & OPTION_IXSM != 0 {
+        if first.0[OPTIONS_OFFSET] & OPTION_IXSM != 0 {
             context.insert_ip_checksum(frame);
         }
-        if first.0[13] & OPTION_TXSM != 0 {
+        if first.0[OPTIONS_OFFSET] & OPTION_TXSM != 0 {
             context.insert_transport_checksum(frame)?;
         }
     }
     let vlan_descriptor = data_descriptors.iter().rfind(|descriptor| descriptor.has(COMMAND_VLE));
     if let Some(vlan_descriptor) = vlan_descriptor.filter(|_| registers.has(CTRL, CTRL_VME)) {
         let [high, low] = (registers.get(VET) as u16).to_be_bytes();
-        frame.splice(TYPE_OFFSET..TYPE_OFFSET, [high, low, vlan_descriptor.0[15], vlan_descriptor.0[14]]);
+        frame.splice(
+            TYPE_OFFSET..TYPE_OFFSET,
+            [high, low, vlan_descriptor.0[VLAN_HIGH_OFFSET], vlan_descriptor.0[VLAN_LOW_OFFSET]],
+        );
         if header.is_segmented() {
             header.header_len += TAG_BYTES as u16;
             header.checksum_start += TAG_BYTES as u16;

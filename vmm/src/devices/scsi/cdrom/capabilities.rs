@@ -4,6 +4,16 @@ use super::super::{Command, CommandResponse, mode};
 use super::SECTOR_BYTES;
 use super::disc::is_dvd;
 
+const MEDIUM_TYPE_DATA_CD: u8 = 0x01;
+const MEDIUM_TYPE_NO_DISC: u8 = 0x70;
+const FEATURE_PROFILE_LIST: u16 = 0x0000;
+const FEATURE_CORE: u16 = 0x0001;
+const FEATURE_MORPHING: u16 = 0x0002;
+const FEATURE_REMOVABLE_MEDIUM: u16 = 0x0003;
+const FEATURE_RANDOM_READABLE: u16 = 0x0010;
+const FEATURE_CD_READ: u16 = 0x001e;
+const FEATURE_DVD_READ: u16 = 0x001f;
+
 /// In kilobytes per second. The real speed is higher; drivers only display the value.
 const SPEED_KB_PER_SECOND: [u8; 2] = 8467u16.to_be_bytes();
 
@@ -12,7 +22,7 @@ const CAPABILITIES: u8 = 0x2a;
 
 pub fn mode_sense(command: Command, has_medium: bool, is_locked: bool) -> CommandResponse {
     // A 120 mm data disc, or no disc.
-    let medium_type = if has_medium { 0x01 } else { 0x70 };
+    let medium_type = if has_medium { MEDIUM_TYPE_DATA_CD } else { MEDIUM_TYPE_NO_DISC };
     mode::sense(command, [medium_type, 0], [error_recovery_page(), capabilities(is_locked)])
 }
 
@@ -45,18 +55,18 @@ fn features(is_cd: bool, is_dvd: bool) -> [Feature; 7] {
     let [cd_high, cd_low] = CD_ROM.to_be_bytes();
     let profiles = vec![dvd_high, dvd_low, is_dvd.into(), 0, cd_high, cd_low, is_cd.into(), 0];
     [
-        (0x0000, 0, true, true, profiles),
+        (FEATURE_PROFILE_LIST, 0, true, true, profiles),
         // Core: on serial ATA.
-        (0x0001, 2, true, true, vec![0, 0, 0, 7, 0, 0, 0, 0]),
+        (FEATURE_CORE, 2, true, true, vec![0, 0, 0, 7, 0, 0, 0, 0]),
         // Morphing: events are available by polling.
-        (0x0002, 1, true, true, vec![0; 4]),
+        (FEATURE_MORPHING, 1, true, true, vec![0; 4]),
         // Removable medium: a tray that can be locked and ejects.
-        (0x0003, 0, true, true, vec![0x29, 0, 0, 0]),
+        (FEATURE_REMOVABLE_MEDIUM, 0, true, true, vec![0x29, 0, 0, 0]),
         // Random readable: one sector at a time.
-        (0x0010, 0, false, is_cd || is_dvd, vec![0, 0, size_high, size_low, 0, 1, 0, 0]),
+        (FEATURE_RANDOM_READABLE, 0, false, is_cd || is_dvd, vec![0, 0, size_high, size_low, 0, 1, 0, 0]),
         // CD read, DVD read.
-        (0x001e, 2, false, is_cd, vec![0; 4]),
-        (0x001f, 0, false, is_dvd, Vec::new()),
+        (FEATURE_CD_READ, 2, false, is_cd, vec![0; 4]),
+        (FEATURE_DVD_READ, 0, false, is_dvd, Vec::new()),
     ]
 }
 

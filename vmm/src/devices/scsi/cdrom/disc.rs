@@ -3,6 +3,8 @@
 use super::super::{Command, CommandResponse, Sense};
 use super::SECTOR_BYTES;
 
+const FRAMES_PER_SECOND: u32 = 75;
+
 /// A medium larger than an 80-minute CD is a DVD.
 const MAX_CD_SECTORS: u32 = 80 * 60 * 75;
 /// The lead-in sectors, which MSF addresses count and logical addresses do not.
@@ -24,7 +26,11 @@ pub fn capacity(sectors: u32) -> CommandResponse {
 /// Converts a sector to minutes, seconds and frames (MSF). The minutes saturate for a DVD.
 fn to_msf(sector: u32) -> [u8; 3] {
     let frames = sector.saturating_add(PREGAP_FRAMES);
-    [(frames / 75 / 60).min(0xff) as u8, (frames / 75 % 60) as u8, (frames % 75) as u8]
+    [
+        (frames / FRAMES_PER_SECOND / 60).min(0xff) as u8,
+        (frames / FRAMES_PER_SECOND % 60) as u8,
+        (frames % FRAMES_PER_SECOND) as u8,
+    ]
 }
 
 pub fn table_of_contents(command: Command, sectors: u32) -> CommandResponse {

@@ -16,6 +16,12 @@ use super::{HostDevice, Speed, StateChange, Transfer, TransferResult, TransferSt
 use crate::devices::usb::control::{receiver, request};
 use crate::event_notifier::{EventNotifier, readable};
 
+const USB_SPEED_LOW: i32 = 1;
+const USB_SPEED_FULL: i32 = 2;
+const USB_SPEED_HIGH: i32 = 3;
+const USB_SPEED_SUPER: i32 = 5;
+const USB_SPEED_SUPER_PLUS: i32 = 6;
+
 const USBFS: u32 = b'U' as u32;
 pub(crate) const USBDEVFS_CONTROL: u32 = _IOWR::<ControlRequest>(USBFS, 0) as u32;
 pub(crate) const USBDEVFS_SETINTERFACE: u32 = _IOR::<[u32; 2]>(USBFS, 4) as u32;
@@ -205,10 +211,10 @@ impl HostDevice for UsbfsDevice {
         }
         // The values of `enum usb_device_speed`.
         let speed = match self.call(USBDEVFS_GET_SPEED, 0, 0)? {
-            1 => Speed::Low,
-            2 => Speed::Full,
-            3 => Speed::High,
-            5 | 6 => Speed::Super,
+            USB_SPEED_LOW => Speed::Low,
+            USB_SPEED_FULL => Speed::Full,
+            USB_SPEED_HIGH => Speed::High,
+            USB_SPEED_SUPER | USB_SPEED_SUPER_PLUS => Speed::Super,
             other => return Err(io::Error::other(format!("its speed (code {other}) is not supported"))),
         };
         self.claim_interfaces()?;

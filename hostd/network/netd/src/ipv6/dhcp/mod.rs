@@ -12,13 +12,17 @@ use self::request::Request;
 use super::frame::{Packet, SERVER_ADDRESS, headers};
 use crate::Table;
 
+const IPV6_MIN_MTU: usize = 1280;
+const IPV6_HEADER_BYTES: usize = 40;
+const UDP_HEADER_BYTES: usize = 8;
+
 const ALL_SERVERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2);
 const CLIENT_PORT: u16 = 546;
 const SERVER_PORT: u16 = 547;
 /// The type DUID-LL and the hardware type Ethernet (RFC 8415, section 11.4).
 const DUID_PREFIX: [u8; 4] = [0, 3, 0, 1];
 /// The minimum MTU of IPv6 without the IPv6 and UDP headers. The server does not fragment.
-const MAX_REPLY_BYTES: usize = 1280 - 40 - 8;
+const MAX_REPLY_BYTES: usize = IPV6_MIN_MTU - IPV6_HEADER_BYTES - UDP_HEADER_BYTES;
 
 /// Returns the frame with the reply to a UDP packet from the NIC whose address is `assigned`.
 pub(super) fn respond(packet: &Packet<'_>, assigned: Ipv6Addr, table: &Table) -> Option<Vec<u8>> {

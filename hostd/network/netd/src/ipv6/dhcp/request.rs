@@ -7,6 +7,11 @@ use ipnet::Ipv6Net;
 
 use super::options::{self, CLIENT_ID, IA_ADDRESS, IA_NA, IA_PD, IA_PREFIX, IA_TA, RAPID_COMMIT, SERVER_ID};
 
+const IA_TA_HEADER_BYTES: usize = 4;
+const IA_HEADER_BYTES: usize = 12;
+const PREFIX_LENGTH_OFFSET: usize = 8;
+const PREFIX_OFFSET: usize = 9;
+
 /// RFC 8415, section 11.1.
 const DUID_BYTES: RangeInclusive<usize> = 3..=130;
 
@@ -90,11 +95,15 @@ impl Association {
     fn decode(code: u16, data: &[u8]) -> Option<Self> {
         let mut association = Self { code, id: *data.first_chunk()?, addresses: Vec::new(), prefixes: Vec::new() };
         // IA_TA has no T1 and T2.
-        for (option, data) in options::decode(data.get(if code == IA_TA { 4 } else { 12 }..)?)? {
+        for (option, data) in
+            options::decode(data.get(if code == IA_TA { IA_TA_HEADER_BYTES } else { IA_HEADER_BYTES }..)?)?
+        {
             let address_at = |offset: usize| Some(Ipv6Addr::from(*data.get(offset..)?.first_chunk::<16>()?));
             match (code, option) {
                 (IA_NA | IA_TA, IA_ADDRESS) => association.addresses.push(address_at(0)?),
-                (IA_PD, IA_PREFIX) => association.prefixes.push(Ipv6Net::new(address_at(9)?, *data.get(8)?).ok()?),
+                (IA_PD, IA_PREFIX) => association
+                    .prefixes
+                    .push(Ipv6Net::new(address_at(PREFIX_OFFSET)?, *data.get(PREFIX_LENGTH_OFFSET)?).ok()?),
                 _ => {}
             }
         }

@@ -21,6 +21,8 @@ use crate::rejection::Rejection;
 use crate::state::{Desired, State, StopMode};
 use crate::storage::{Job, JobKind};
 
+const MIN_RPO_MINUTES: u32 = 5;
+
 const NETWORKS_MAX: usize = 64;
 
 command_table! {
@@ -118,7 +120,7 @@ fn change_settings(draft: &mut Draft<'_>, vm: VmId, change: &StandbyChange) -> R
     repository::existing(draft, &settings.repository)?;
     change.cluster.iter().try_for_each(|id| draft.context().cluster(*id).map(drop))?;
     change.domain.iter().try_for_each(|id| draft.domain(*id).map(drop))?;
-    if settings.rpo_minutes < 5 {
+    if settings.rpo_minutes < MIN_RPO_MINUTES {
         return Err(validate::invalid("RPO", reasons::RPO_BELOW_MINIMUM));
     }
     if settings.networks.len() > NETWORKS_MAX {

@@ -19,6 +19,8 @@ use crate::commands::Context;
 use crate::exit::Failure;
 use crate::output::{self, Show, Table, moment, or_dash, pluralize, yes_no};
 
+const SHORT_SITE_ID_CHARS: usize = 8;
+
 async fn read(context: &Context, repository: &str, query: &LedgerQuery) -> Result<List<LedgerEntryView>, ClientError> {
     context
         .client
@@ -212,7 +214,7 @@ fn row(backup: &BackupView, status: Option<&str>) -> Vec<String> {
         format_size(backup.size_bytes),
         format_size(backup.added_bytes),
         status.unwrap_or(if backup.damaged { "DAMAGED" } else { "complete" }).to_owned(),
-        backup.site.chars().take(8).collect(),
+        backup.site.chars().take(SHORT_SITE_ID_CHARS).collect(),
     ]
 }
 

@@ -10,12 +10,14 @@ use statemachine::storage::{MIB, format_size};
 
 use crate::output::{Show, Table, Tabular, interval, moment, name, or_dash, pluralize, printable, yes_no};
 
+const SHORT_ID_CHARS: usize = 8;
+
 /// Precedes the key in a recovery sheet, which `--key-file` accepts.
 pub(crate) const KEY_LABEL: &str = "Recovery key:";
 
 /// As restic shortens it.
 pub(crate) fn short_backup_id(id: &str) -> &str {
-    id.get(..8).unwrap_or(id)
+    id.get(..SHORT_ID_CHARS).unwrap_or(id)
 }
 
 pub(crate) fn joined(names: &[String]) -> String {

@@ -11,6 +11,9 @@ use statemachine::storage::{Allocation, ImageFormat};
 use crate::args::parse_size;
 use crate::commands::vm::args::devices::parse_bus;
 
+const SHA256_HEX_DIGITS: usize = 64;
+const SHA512_HEX_DIGITS: usize = 128;
+
 /// An absolute or relative size, as in `qemu-img resize` and Proxmox VE.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum NewSize {
@@ -39,8 +42,8 @@ impl Checksum {
         let text = text.trim().to_ascii_lowercase();
         let (prefix, hex) = text.split_once(':').unwrap_or(("", &text));
         let (name, algorithm) = match (prefix, hex.trim().len()) {
-            ("sha256" | "", 64) => Some(("sha256", &digest::SHA256)),
-            ("sha512" | "", 128) => Some(("sha512", &digest::SHA512)),
+            ("sha256" | "", SHA256_HEX_DIGITS) => Some(("sha256", &digest::SHA256)),
+            ("sha512" | "", SHA512_HEX_DIGITS) => Some(("sha512", &digest::SHA512)),
             _ => None,
         }
         .filter(|_| hex.trim().bytes().all(|digit| digit.is_ascii_hexdigit()))

@@ -17,6 +17,8 @@ use crate::image::frame_io;
 use crate::image::upload::{MAX_RETRIES, STALL_TIMEOUT};
 use crate::output;
 
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// Downloading an unneeded gap up to this size is faster than a new request.
 const MAX_MERGE_GAP_BYTES: u64 = 1 << 20;
 
@@ -34,9 +36,7 @@ impl<'a> Source<'a> {
         // The request fails if a merge changes the backing chain meanwhile.
         let DiskExtents { etag, extents } = loop {
             match context.client.extents(&disk.id.to_string(), &query).await {
-                Err(why) if why.is_transient() && tries < MAX_RETRIES => {
-                    tokio::time::sleep(Duration::from_secs(1)).await
-                }
+                Err(why) if why.is_transient() && tries < MAX_RETRIES => tokio::time::sleep(RETRY_DELAY).await,
                 response => break response?,
             }
             tries += 1;
@@ -137,7 +137,7 @@ impl<'a> Source<'a> {
                     Err(Failure::Client(why))
                         if tries < MAX_RETRIES && (why.is_transient() || why.is_unreachable()) =>
                     {
-                        tokio::time::sleep(Duration::from_secs(1)).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                     }
                     Ok(()) if tries > MAX_RETRIES => {
                         let name = &self.version.disk_name;

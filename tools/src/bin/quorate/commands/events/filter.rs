@@ -59,7 +59,7 @@ async fn find(client: &Client, entity: &str) -> Option<Vec<String>> {
         }
         return None;
     }
-    let (_, collection, kinds) = ENTITY_KINDS.into_iter().find(|row| row.0 == noun)?;
+    let (_, collection, kinds) = ENTITY_KINDS.into_iter().find(|(kind, ..)| *kind == noun)?;
     let is_id = match noun {
         "vm" | "disk" | "domain" | "template" | "lun" => name.parse::<VmId>().is_ok(),
         _ => name.parse::<u64>().is_ok(),

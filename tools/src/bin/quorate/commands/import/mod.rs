@@ -28,6 +28,8 @@ use crate::exit::Failure;
 use crate::image::upload::DeclaredDisk;
 use crate::output;
 
+const SECTOR_BYTES: u64 = 512;
+
 const NOT_IMPORTED_TITLE: &str = "not imported or changed:";
 const COPY_DISKS_TITLE: &str = "shut down the source VM and run these commands on the machine that has its disks; if that is not a host of this \
      site, copy the results to the same paths on the hosts:";
@@ -246,9 +248,10 @@ async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Re
             let file = ovf_package::image(context, &args.file, &declared, *chunked)?;
             Ok(NewDisk { body: body.clone(), file: Some(file) })
         }
-        Location::Empty { bytes } => {
-            Ok(NewDisk { body: DiskCreate { bytes: Some(bytes.next_multiple_of(512)), ..body.clone() }, file: None })
-        }
+        Location::Empty { bytes } => Ok(NewDisk {
+            body: DiskCreate { bytes: Some(bytes.next_multiple_of(SECTOR_BYTES)), ..body.clone() },
+            file: None,
+        }),
         _ => Err(no_package()),
     };
     if imported.images.is_empty() {

@@ -16,6 +16,9 @@ use crate::image::format::Container;
 use crate::image::upload::{DeclaredDisk, ImageFile};
 use crate::image::{self, checksum, unpack};
 
+const TAR_MAGIC_RANGE: Range<usize> = 257..262;
+const READ_BUFFER_BYTES: usize = 1 << 20;
+
 const MANIFEST_MAX_BYTES: usize = 1 << 20;
 const TAR_BLOCK_BYTES: u64 = 512;
 
@@ -48,7 +51,7 @@ fn first_block(path: &Path) -> Vec<u8> {
 }
 
 pub(crate) fn is_ova(path: &Path) -> bool {
-    has_extension(path, "ova") || first_block(path).get(257..262) == Some(b"ustar")
+    has_extension(path, "ova") || first_block(path).get(TAR_MAGIC_RANGE) == Some(b"ustar")
 }
 
 fn has_extension(path: &Path, expected: &str) -> bool {
@@ -197,7 +200,7 @@ fn verify(context: &Context, member: &Member, algorithm: &str, expected: &str) -
     });
     let bar = job::bar(context, "manifest".to_owned(), member.range.end - member.range.start);
     let mut read = || {
-        let (mut reader, mut buffer) = (bar.wrap_read(member.reader()?), vec![0; 1 << 20]);
+        let (mut reader, mut buffer) = (bar.wrap_read(member.reader()?), vec![0; READ_BUFFER_BYTES]);
         while let len @ 1.. = reader.read(&mut buffer)? {
             checksum.update(&buffer[..len]);
         }

@@ -12,6 +12,8 @@ use super::inbound::args::{FloatingCommand, ForwardCommand, parse_addresses};
 use crate::commands::host::network::args::NetworkRoleCommand;
 use crate::commands::security_group::args::ExplainArgs;
 
+const UNTAGGED_VLAN: u16 = 0;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum NetworkCommand {
     /// Create an overlay network with DHCP, DNS and NAT, or a physical network with --vlan or --uplink
@@ -241,7 +243,7 @@ fn filter(name: String) -> NicFilter {
 /// Returns 0 for untagged.
 fn parse_vlan(text: &str) -> Result<u16, String> {
     match text.trim() {
-        "none" | "untagged" => Ok(0),
+        "none" | "untagged" => Ok(UNTAGGED_VLAN),
         number => number.parse().map_err(|_| "expected a number from 1 to 4094, or `none`".to_owned()),
     }
 }

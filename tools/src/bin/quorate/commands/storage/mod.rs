@@ -13,7 +13,7 @@ use hostd_api::storage::{
 };
 use hostd_api::write::WriteResponse;
 use hostd_client::client::ClientError;
-use hostd_client::client::storage::STORAGE_TIMEOUT as WITHIN;
+use hostd_client::client::storage::STORAGE_TIMEOUT;
 use statemachine::storage::{CephAccess, DomainPhase, DomainPlace, DomainStatus, Iscsi};
 
 use self::args::{DomainArgs, StorageCommand};
@@ -22,6 +22,8 @@ use crate::commands::job::confirm;
 use crate::exit::Failure;
 use crate::wait::{self, PollResult};
 use crate::{output, password};
+
+const SPINNER_TICK_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<(), Failure> {
     let client = &context.client;
@@ -43,7 +45,7 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
             let body = definition(context, *args).await?;
             confirm(
                 context,
-                &client.call_once(routes::storage_add(&body).timeout(WITHIN)).await?,
+                &client.call_once(routes::storage_add(&body).timeout(STORAGE_TIMEOUT)).await?,
                 &format!("storage domain {} is active", body.name),
             )
         }
@@ -52,19 +54,20 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
         }
         StorageCommand::Discover { portal } => {
             let result = client
-                .call_read_only(routes::iscsi_discoveries_discover(&IscsiDiscovery { portal }).timeout(WITHIN))
+                .call_read_only(routes::iscsi_discoveries_discover(&IscsiDiscovery { portal }).timeout(STORAGE_TIMEOUT))
                 .await?;
             let lines: Vec<_> = result.targets.iter().map(|target| target.escape_debug().to_string()).collect();
             output::done(context.format, &result, &lines.join("\n"))
         }
         StorageCommand::Extend { domain, lun } => {
             let response = client
-                .call_once(routes::storage_luns_extend(&domain, &DomainExtend { luns: lun }).timeout(WITHIN))
+                .call_once(routes::storage_luns_extend(&domain, &DomainExtend { luns: lun }).timeout(STORAGE_TIMEOUT))
                 .await?;
             confirm(context, &response, &format!("storage domain {domain} extended"))
         }
         StorageCommand::Grow { domain } => {
-            let response = client.call_once(routes::storage_grow(&domain, &DomainGrow {}).timeout(WITHIN)).await?;
+            let response =
+                client.call_once(routes::storage_grow(&domain, &DomainGrow {}).timeout(STORAGE_TIMEOUT)).await?;
             confirm(context, &response, &format!("storage domain {domain} has grown"))
         }
         StorageCommand::SetPortals { domain, portals } => {
@@ -75,7 +78,7 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
         StorageCommand::Reservations { domain } => output::show(context.format, &reservations(context, &domain).await?),
         StorageCommand::Encryption { domain } => output::show(context.format, &encryption(context, &domain).await?),
         StorageCommand::ExportKey { domain } => {
-            let result = client.call_once(routes::storage_export_key(&domain).timeout(WITHIN)).await?;
+            let result = client.call_once(routes::storage_export_key(&domain).timeout(STORAGE_TIMEOUT)).await?;
             output::done(context.format, &result, result.key.expose())
         }
         StorageCommand::ImportKey { domain, key_file } => {
@@ -225,7 +228,7 @@ async fn import(context: &Context, import: DomainImport) -> Result<(), Failure> 
     let spinner = indicatif::ProgressBar::new_spinner()
         .with_message("reading the storage domain; oVirt host leases are monitored for one minute");
     let spinner = output::progress(context.format, spinner);
-    spinner.enable_steady_tick(Duration::from_millis(200));
+    spinner.enable_steady_tick(SPINNER_TICK_INTERVAL);
     let imported = context.client.domain_import(&import).await;
     spinner.finish_and_clear();
     let imported = imported?;

@@ -20,6 +20,8 @@ use crate::output::{self, Table, Tabular, or_dash};
 use crate::password;
 use crate::wait::format_duration;
 
+const SHORT_NAME_MAX_CHARS: usize = 4;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// List local users, and directory users who have signed in
@@ -135,7 +137,7 @@ pub(crate) async fn run(context: &Context, command: UserCommand) -> Result<(), F
 
 /// The existing user whose name is at most two typing errors away, in any directory.
 fn most_similar<'a>(name: &Account, existing_accounts: &'a [Account]) -> Option<&'a Account> {
-    let max_distance = if name.name().chars().count() > 4 { 2 } else { 1 };
+    let max_distance = if name.name().chars().count() > SHORT_NAME_MAX_CHARS { 2 } else { 1 };
     let distances =
         existing_accounts.iter().map(|other| (strsim::damerau_levenshtein(name.name(), other.name()), other));
     distances.filter(|(distance, _)| *distance <= max_distance).min().map(|(_, other)| other)

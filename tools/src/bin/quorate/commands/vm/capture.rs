@@ -20,6 +20,13 @@ use crate::commands::Context;
 use crate::exit::Failure;
 use crate::output;
 
+const BLOCK_LENGTH_OFFSET: usize = 4;
+const BLOCK_HEADER_BYTES: u32 = 8;
+const OPTION_HEADER_BYTES: usize = 4;
+const OPTION_ALIGNMENT_BYTES: usize = 4;
+const OPTION_CODE_MASK: u32 = 0xffff;
+const OPTION_LENGTH_SHIFT: u32 = 16;
+
 #[derive(Debug, Args)]
 pub(crate) struct CaptureArgs {
     pub vm: String,
@@ -143,8 +150,8 @@ async fn copy(
             },
         }
         let mut rest = &buffer[..];
-        while let Some((block, remainder)) =
-            read_le_u32(rest, 4).and_then(|length| rest.split_at_checked(length.max(8) as usize))
+        while let Some((block, remainder)) = read_le_u32(rest, BLOCK_LENGTH_OFFSET)
+            .and_then(|length| rest.split_at_checked(length.max(BLOCK_HEADER_BYTES) as usize))
         {
             if write(block)? {
                 return Ok(());
@@ -165,15 +172,16 @@ impl Summary {
         let mut offset =
             if read_le_u32(block, 0) == Some(INTERFACE_STATISTICS_BLOCK) { STATISTICS_OPTIONS_OFFSET } else { return };
         while let Some(header) = read_le_u32(block, offset).filter(|header| *header != 0) {
-            let (code, length) = (header & 0xffff, (header >> 16) as usize);
-            let value = block.get(offset + 4..offset + 4 + length).unwrap_or_default();
+            let (code, length) = (header & OPTION_CODE_MASK, (header >> OPTION_LENGTH_SHIFT) as usize);
+            let value =
+                block.get(offset + OPTION_HEADER_BYTES..offset + OPTION_HEADER_BYTES + length).unwrap_or_default();
             match code {
                 OPTION_COMMENT => self.comment = Some(String::from_utf8_lossy(value).into_owned()),
                 OPTION_END_TIME => self.has_ended = true,
                 OPTION_DROPPED_BY_OS => self.dropped = value.first_chunk().copied().map_or(0, u64::from_le_bytes),
                 _ => {}
             }
-            offset += 4 + length.next_multiple_of(4);
+            offset += OPTION_HEADER_BYTES + length.next_multiple_of(OPTION_ALIGNMENT_BYTES);
         }
     }
 }

@@ -13,6 +13,8 @@ use crate::exit::Failure;
 use crate::output;
 use crate::terminal::{self, RawMode};
 
+const READ_BUFFER_BYTES: usize = 16 * 1024;
+
 /// The deadline without `--for`.
 const FAR_FUTURE: Duration = Duration::from_secs(10 * 365 * 86_400);
 
@@ -42,7 +44,7 @@ pub(crate) async fn run(context: &Context, vm: &str, for_duration: Option<Durati
     let mut stdin_chunks = terminal::stdin_channel();
     let mut input_open = true;
     let deadline = Instant::now() + for_duration.unwrap_or(FAR_FUTURE);
-    let mut buffer = vec![0; 16 * 1024];
+    let mut buffer = vec![0; READ_BUFFER_BYTES];
     let end = loop {
         tokio::select! {
             read = output.read(&mut buffer) => match read {

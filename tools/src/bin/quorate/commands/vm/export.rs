@@ -20,6 +20,8 @@ use crate::exit::Failure;
 use crate::image::checksum;
 use crate::output;
 
+const READ_BUFFER_BYTES: usize = 1 << 20;
+
 const SNAPSHOT_PREFIX: &str = "export-";
 
 pub(crate) async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
@@ -136,7 +138,7 @@ fn convert_to_vmdk(raw: &Path, file: &str) -> io::Result<DiskSizes> {
 }
 
 fn manifest_line(directory: &Path, name: &str) -> io::Result<String> {
-    let (mut file, mut buffer) = (File::open(directory.join(name))?, vec![0; 1 << 20]);
+    let (mut file, mut buffer) = (File::open(directory.join(name))?, vec![0; READ_BUFFER_BYTES]);
     let mut digest = digest::Context::new(&digest::SHA256);
     while let len @ 1.. = file.read(&mut buffer)? {
         digest.update(&buffer[..len]);

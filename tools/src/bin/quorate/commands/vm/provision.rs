@@ -22,6 +22,9 @@ use crate::exit::Failure;
 use crate::image::fetch;
 use crate::image::upload::ImageFile;
 
+const NAME_SUFFIX_NUMBERS: std::ops::Range<u32> = 2..100;
+const NAME_SUFFIX_MAX_CHARS: usize = "-99".len();
+
 /// A disk to create for the VM.
 pub(crate) struct NewDisk {
     pub body: DiskCreate,
@@ -272,8 +275,8 @@ pub(crate) async fn with_disks(
 
 /// Disk names are unique in the site. If a disk that the user does not see has the name, a number is appended.
 async fn create_disk(context: &Context, body: DiskCreate, file: Option<&ImageFile>) -> Result<WriteResponse, Failure> {
-    let stem: String = body.name.chars().take(names::VM_MAX - 3).collect();
-    let (mut body, mut numbers) = (body, 2..100);
+    let stem: String = body.name.chars().take(names::VM_MAX - NAME_SUFFIX_MAX_CHARS).collect();
+    let (mut body, mut numbers) = (body, NAME_SUFFIX_NUMBERS);
     loop {
         let result = match file {
             Some(file) => file.announce(context, body.clone()).await,

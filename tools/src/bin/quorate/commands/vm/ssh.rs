@@ -16,6 +16,8 @@ use crate::commands::Context;
 use crate::exit::Failure;
 use crate::{output, terminal};
 
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
 /// Joins standard input and output to a port of the guest, until the guest closes the connection.
 pub(crate) async fn connect(context: &Context, vm: &str, port: u16) -> Result<(), Failure> {
     let (mut from_guest, mut to_guest) = tokio::io::split(context.client.port(vm, port).await?);
@@ -33,7 +35,7 @@ pub(crate) async fn connect(context: &Context, vm: &str, port: u16) -> Result<()
         std::future::pending().await
     };
     let receive = async {
-        let mut buffer = vec![0; 64 << 10];
+        let mut buffer = vec![0; READ_BUFFER_BYTES];
         loop {
             match from_guest.read(&mut buffer).await {
                 Ok(0) => return Ok(()),

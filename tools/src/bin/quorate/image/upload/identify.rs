@@ -18,6 +18,10 @@ use crate::image::format::{Container, Decompressor, VHD_FOOTER_BYTES};
 use crate::image::unpack;
 use crate::output;
 
+const QCOW2_SIZE_OFFSET: usize = 24;
+const VMDK_CAPACITY_OFFSET: usize = 12;
+const VDI_DISK_SIZE_OFFSET: usize = 368;
+
 const SECTOR_BYTES: u64 = 512;
 const RAW: Container = Container::Image(ImageFormat::Raw);
 
@@ -144,9 +148,11 @@ impl ImageFile {
         let field = |offset: usize| header.get(offset..).and_then(|rest| rest.first_chunk::<8>().copied());
         Ok(match self.format {
             ImageFormat::Raw | ImageFormat::Iso => Some(self.bytes()),
-            ImageFormat::Qcow2 => field(24).map(u64::from_be_bytes),
-            ImageFormat::Vmdk => field(12).map(|sectors| u64::from_le_bytes(sectors).saturating_mul(SECTOR_BYTES)),
-            ImageFormat::Vdi => field(368).map(u64::from_le_bytes),
+            ImageFormat::Qcow2 => field(QCOW2_SIZE_OFFSET).map(u64::from_be_bytes),
+            ImageFormat::Vmdk => {
+                field(VMDK_CAPACITY_OFFSET).map(|sectors| u64::from_le_bytes(sectors).saturating_mul(SECTOR_BYTES))
+            }
+            ImageFormat::Vdi => field(VDI_DISK_SIZE_OFFSET).map(u64::from_le_bytes),
             ImageFormat::Vhdx => None,
         })
     }

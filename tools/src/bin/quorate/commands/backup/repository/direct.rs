@@ -23,6 +23,8 @@ use crate::exit::Failure;
 use crate::output::{self, pluralize};
 use crate::wait::spinner;
 
+const SECONDS_PER_DAY: i64 = 86_400;
+
 const WORKER_IDLE_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The site raises its alarm after two days without maintenance, which must leave time to react.
@@ -169,7 +171,7 @@ fn maintain(format: Format, args: MaintainArgs) -> Result<(), Failure> {
     let now = Timestamp::now();
     let slice_count = if args.verify_all { 1 } else { Repository::SLICES };
     let verified_bytes =
-        verify(&worker, Slice { index: (now.as_second() / 86_400) as u32 % slice_count, count: slice_count })?;
+        verify(&worker, Slice { index: (now.as_second() / SECONDS_PER_DAY) as u32 % slice_count, count: slice_count })?;
     let Response::Expired { backups } = worker.step("applying the retention", Operation::ApplyRecordedRetention)?
     else {
         return Err(release_mismatch());

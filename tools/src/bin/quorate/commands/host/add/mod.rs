@@ -196,8 +196,8 @@ async fn add_all(context: &Context, targets: &mut [(TargetHost<'_>, HostPlan)]) 
         target.report("waiting for its heartbeat");
         let status = wait_for_heartbeat(context, id, plan).await?;
         // A heartbeat proves only that the UDP port is open.
-        if let Err(error) = context.client.call(routes::hosts_support_show(&plan.in_site.0)).await {
-            let address = &plan.in_site.1;
+        let (name, address) = &plan.in_site;
+        if let Err(error) = context.client.call(routes::hosts_support_show(name)).await {
             target.warn(&[format!("warning: migrations and consoles need TCP connections to {address}: {error}")]);
         }
         added.push(AddedHost { status: Some(status), changes, ..AddedHost::planned(plan) });
@@ -217,7 +217,8 @@ async fn wait_for_heartbeat(context: &Context, id: HostId, plan: &HostPlan) -> R
             Some(status) => PollResult::Done(status),
         })
     };
-    wait::until(context.format, Some(HEARTBEAT_TIMEOUT), &format!("host {}", plan.in_site.0), poll).await
+    let (name, _) = &plan.in_site;
+    wait::until(context.format, Some(HEARTBEAT_TIMEOUT), &format!("host {name}"), poll).await
 }
 
 /// Identifies the tokens for a host, including those of a run that was killed.

@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use distro::Family;
 
+const DEB_MAGIC: &[u8] = b"!<arch>\ndebian-binary";
+const RPM_MAGIC: &[u8] = &[0xed, 0xab, 0xee, 0xdb];
+
 pub(crate) struct PackageFile {
     pub path: PathBuf,
     /// `deb` or `rpm`, according to the content.
@@ -16,9 +19,9 @@ pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<PackageFile>, String> {
     for path in paths {
         let name = path.display();
         let content = std::fs::read(path).map_err(|error| format!("cannot read the package {name}: {error}"))?;
-        let extension = if content.starts_with(b"!<arch>\ndebian-binary") {
+        let extension = if content.starts_with(DEB_MAGIC) {
             "deb"
-        } else if content.starts_with(&[0xed, 0xab, 0xee, 0xdb]) {
+        } else if content.starts_with(RPM_MAGIC) {
             "rpm"
         } else {
             return Err(format!("{name} is neither a .deb nor an .rpm; specify a file that `make package` built"));

@@ -62,7 +62,9 @@ impl RemoteShell {
         shell.become_root(destination).await.map_err(|cause| format!("cannot get a root shell: {cause}"))?;
         shell.send(include_bytes!("remote.sh")).await?;
         shell.send(command_line("begin", &[run_id]).as_bytes()).await?;
-        while shell.read_to_marker().await?.1 == "waiting" {
+        while let (_, status) = shell.read_to_marker().await?
+            && status == "waiting"
+        {
             output::warn(&format!("{destination}: waiting for another `host add` on this host to end"));
         }
         Ok(shell)
@@ -71,7 +73,9 @@ impl RemoteShell {
     async fn become_root(&mut self, destination: &str) -> Result<(), String> {
         self.send(include_bytes!("login.sh")).await?;
         let mut prompt = format!("sudo password for {destination}");
-        while self.read_to_marker().await?.1 == "password" {
+        while let (_, status) = self.read_to_marker().await?
+            && status == "password"
+        {
             let no_terminal_message = "sudo needs a password; use a terminal, log in as root, or configure NOPASSWD";
             let sudo_password =
                 password::prompt_secret(&prompt, no_terminal_message).map_err(|error| error.to_string())?;

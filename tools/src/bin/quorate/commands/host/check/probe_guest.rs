@@ -13,6 +13,10 @@ use vmm_control::{ExitReason, ExitReport};
 
 use super::subprocess::{self, DISK_PATH};
 
+const BOOT_SIGNATURE: [u8; 2] = [0x55, 0xaa];
+const OPCODE_MOV_AL: u8 = 0xb0;
+const OPCODE_OUT_DX_AL: u8 = 0xee;
+
 /// Has the run directory. `TMPDIR` is ignored, because the sandbox user may have no access to it.
 pub(crate) const TEMPORARY_DIRECTORY: &str = "/tmp";
 
@@ -48,12 +52,12 @@ fn boot_sector() -> [u8; SECTOR_BYTES] {
     const DISK_ADDRESS_PACKET: [u8; 16] = [16, 0, 1, 0, 0x00, 0x7c, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
     const PACKET_OFFSET: usize = 0x100;
     // mov al, BYTE; out dx, al. Neither changes the carry flag.
-    let print_marker_code: Vec<u8> = MARKER.bytes().flat_map(|byte| [0xb0, byte, 0xee]).collect();
+    let print_marker_code: Vec<u8> = MARKER.bytes().flat_map(|byte| [OPCODE_MOV_AL, byte, OPCODE_OUT_DX_AL]).collect();
     let code = [WRITE_SECTOR_CODE.concat(), print_marker_code, POWER_OFF_CODE.concat()].concat();
     let mut sector = [0; SECTOR_BYTES];
     sector[..code.len()].copy_from_slice(&code);
     sector[PACKET_OFFSET..][..DISK_ADDRESS_PACKET.len()].copy_from_slice(&DISK_ADDRESS_PACKET);
-    sector[SECTOR_BYTES - 2..].copy_from_slice(&[0x55, 0xaa]);
+    sector[SECTOR_BYTES - 2..].copy_from_slice(&BOOT_SIGNATURE);
     sector
 }
 

@@ -207,10 +207,12 @@ fn parse_interface(text: &str) -> Result<InterfaceDefinition, String> {
         }
         (None, Some(port), false) => InterfaceKind::Bridge { port: port.to_owned() },
         (None, None, false) if implied_vlan.is_none() => InterfaceKind::Nic,
-        (None, None, _) => match (parent.or(implied_vlan.map(|it| it.0)), vlan.or(implied_vlan.map(|it| it.1))) {
-            (Some(parent), Some(id)) => InterfaceKind::Vlan { parent: parent.to_owned(), id: number("vlan", id)? },
-            _ => return Err("a VLAN needs both vlan= and parent=".to_owned()),
-        },
+        (None, None, _) => {
+            match (parent.or(implied_vlan.map(|(parent, _)| parent)), vlan.or(implied_vlan.map(|(_, id)| id))) {
+                (Some(parent), Some(id)) => InterfaceKind::Vlan { parent: parent.to_owned(), id: number("vlan", id)? },
+                _ => return Err("a VLAN needs both vlan= and parent=".to_owned()),
+            }
+        }
         _ => return Err("an interface is one of bond, bridge and VLAN; define each layer separately".to_owned()),
     };
     match options.bond.settings().first().filter(|_| bond.is_none()) {
@@ -234,7 +236,12 @@ pub(crate) fn format_interface(name: &str, interface: &HostInterface, extras: &I
         InterfaceKind::Vlan { parent, id } => Some(format!("vlan={id},parent={parent}")),
     });
     options.extend(addresses.iter().map(|address| format!("address={address}")));
-    options.extend([(dhcp, "dhcp"), (autoconf, "autoconf")].iter().filter(|it| *it.0).map(|it| it.1.to_owned()));
+    options.extend(
+        [(dhcp, "dhcp"), (autoconf, "autoconf")]
+            .iter()
+            .filter(|(is_set, _)| **is_set)
+            .map(|(_, flag)| (*flag).to_owned()),
+    );
     options.extend(gateways.iter().map(|gateway| format!("gateway={gateway}")));
     options.extend(extras.metric.map(|metric| format!("metric={metric}")));
     options.extend(extras.onlink.then(|| "onlink".to_owned()));

@@ -173,8 +173,8 @@ fn dropped(before: &HostNetworkConfig, after: &HostNetworkConfig, removed: &[Str
         let addresses = it.addresses.iter().map(|address| format!("the address {address}"));
         let routes = it.routes.iter().map(|route| format!("the route to {}", route.to));
         let servers = it.dns.iter().map(|server| format!("the name server {server}"));
-        let flags = [(it.dhcp, "dhcp"), (it.autoconf, "autoconf")].into_iter().filter(|flag| flag.0);
-        addresses.chain(routes).chain(servers).chain(flags.map(|flag| format!("`{}`", flag.1))).collect::<Vec<_>>()
+        let flags = [(it.dhcp, "dhcp"), (it.autoconf, "autoconf")].into_iter().filter(|(is_set, _)| *is_set);
+        addresses.chain(routes).chain(servers).chain(flags.map(|(_, flag)| format!("`{flag}`"))).collect::<Vec<_>>()
     };
     let kept_settings: BTreeSet<String> = after.interfaces.values().flat_map(settings).collect();
     let has_gateway = |is_ipv4| after.interfaces.values().flat_map(|it| &it.gateways).any(|it| it.is_ipv4() == is_ipv4);
@@ -214,7 +214,8 @@ fn dropped_options(before: &HostNetworkOptions, config: &HostNetworkConfig, afte
         let Some(interface) = config.interfaces.get(name) else { continue };
         let new = after.of(name);
         let is_lacp = matches!(interface.kind, InterfaceKind::Bond { mode: BondMode::Lacp, .. });
-        let is_kept = |option: &str| option == "mode" && is_lacp || new.bond.settings().iter().any(|it| it.0 == option);
+        let is_kept =
+            |option: &str| option == "mode" && is_lacp || new.bond.settings().iter().any(|(key, _)| *key == option);
         let bond = old.bond.settings().into_iter().filter(|(option, _)| !is_kept(option));
         dropped_items.extend(bond.map(|(option, value)| format!("the bond option `{option} {value}` of {name}")));
         let is_moved = |metric: &u32| {

@@ -9,6 +9,8 @@ use hostd_node::config::{Config, DEFAULT_PATH};
 
 use super::HostSettings;
 
+const FILE_MAX_BYTES: usize = 1 << 20;
+
 /// The file is missing until the package is installed.
 pub(crate) fn load() -> Result<Config, String> {
     let path = Path::new(DEFAULT_PATH);
@@ -25,7 +27,7 @@ pub(crate) fn updated_text(settings: &HostSettings) -> Result<Option<String>, St
     if !path.exists() {
         return edit("", settings).map(Some);
     }
-    let text = textfile::read_text_file(path, 1 << 20);
+    let text = textfile::read_text_file(path, FILE_MAX_BYTES);
     edit(&text.map_err(|error| format!("cannot edit {DEFAULT_PATH}: {error}"))?, settings).map(Some)
 }
 

@@ -9,6 +9,9 @@ use overlay::UPLINK_PREFIX;
 
 use super::{network, program, ufw};
 
+/// Networks use the UDP ports that follow the cluster port.
+const NETWORK_PORT_COUNT: u16 = 2;
+
 const FIREWALL_CMD: &str = "firewall-cmd";
 
 /// The exit code of `--state` when firewalld could not load its configuration. It may still filter.
@@ -35,7 +38,7 @@ pub(crate) async fn open(config: &Config) -> Result<Vec<String>, String> {
 
 /// HTTPS, then QUIC, WireGuard and VXLAN.
 pub(crate) fn cluster_ports(port: u16) -> impl Iterator<Item = (u16, &'static str)> {
-    std::iter::once((port, "tcp")).chain((port..=port.saturating_add(2)).map(|port| (port, "udp")))
+    std::iter::once((port, "tcp")).chain((port..=port.saturating_add(NETWORK_PORT_COUNT)).map(|port| (port, "udp")))
 }
 
 fn ports(port: u16) -> Vec<String> {

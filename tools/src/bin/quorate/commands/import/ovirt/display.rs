@@ -16,6 +16,8 @@ use crate::args::Format;
 use crate::exit::Failure;
 use crate::output::{self, Show, Table, Tabular, advise, done, pluralize, printable, show};
 
+const SPINNER_TICK_INTERVAL: Duration = Duration::from_millis(200);
+
 const JSON_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Between the lines about one object in a log file.
@@ -86,7 +88,7 @@ impl ImportDisplay {
         let (mut activities, now) = (self.activities.borrow_mut(), Instant::now());
         let shown = activities.entry(activity.name.clone()).or_insert_with(|| {
             let bar = self.bars.as_ref().map(|bars| bars.add(ProgressBar::new(0)));
-            bar.iter().for_each(|bar| bar.enable_steady_tick(Duration::from_millis(200)));
+            bar.iter().for_each(|bar| bar.enable_steady_tick(SPINNER_TICK_INTERVAL));
             ShownActivity { text: String::new(), printed_at: now, bar }
         });
         let is_new = std::mem::replace(&mut shown.text, activity.text.clone()) != activity.text;

@@ -29,6 +29,8 @@ use crate::commands::backup::repository::direct::{self, DirectLocation};
 use crate::exit::Failure;
 use crate::output;
 
+const MAX_REPLAY_RETRIES: u32 = 3;
+
 /// A retention count that no VM reaches.
 const KEEP_ALL_COUNT: u32 = 1_000_000;
 
@@ -291,7 +293,7 @@ fn read(
         Some(At::Seq(seq)) => RestorePoint::Seq(seq),
         Some(At::Time(time)) => RestorePoint::Time(time.as_millisecond().max(0) as u64),
     };
-    let (mut catalog, mut retries) = (list()?, 0..3);
+    let (mut catalog, mut retries) = (list()?, 0..MAX_REPLAY_RETRIES);
     let (site, oldest_ms) = choose_site(&catalog, site)?;
     let (histories, open_histories) = (catalog.histories(site), catalog.open_histories(site));
     let chosen_history = choose_history(&histories, &open_histories, history)?;

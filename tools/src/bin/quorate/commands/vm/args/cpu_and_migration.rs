@@ -7,6 +7,8 @@ use statemachine::state::{Cpu, CpuModel, MigrationPolicy, Topology};
 
 use crate::args::{Setting, parse_count, parse_duration, parse_rate};
 
+const BYTES_PER_KILOBIT: u64 = 125;
+
 /// vCPU options.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "CPU")]
@@ -104,7 +106,7 @@ pub(crate) fn parse_mib_per_second(text: &str) -> Result<Setting<u32>, String> {
         return Ok(Setting::None);
     }
     // The rate is rounded to kbit/s, which must not cost a whole MiB/s.
-    match ((u64::from(parse_rate(text)?) + 1) * 125) >> 20 {
+    match ((u64::from(parse_rate(text)?) + 1) * BYTES_PER_KILOBIT) >> 20 {
         0 => Err("the minimum is 1MiB/s".to_owned()),
         mib => Ok(Setting::Some(mib as u32)),
     }

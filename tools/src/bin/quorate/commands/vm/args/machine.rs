@@ -273,47 +273,47 @@ impl MachineArgs {
     /// Applies the given options to `spec` of the VM named `vm`. `files` has the contents of the cloud-init files.
     /// The caller sets the machine type for `--firmware`, because its version depends on the VM or the site.
     pub(crate) fn apply(self, vm: &str, files: FirstBootFiles, spec: &mut VmSpecBody) {
-        fn over<T>(field: &mut Option<T>, value: Option<T>) {
+        fn set_if_some<T>(field: &mut Option<T>, value: Option<T>) {
             if value.is_some() {
                 *field = value;
             }
         }
-        over(&mut spec.machine, self.machine_type);
+        set_if_some(&mut spec.machine, self.machine_type);
         if self.machine_type.or(self.firmware.map(MachineType::from)).is_some_and(MachineType::has_firmware) {
             // Clear the settings of direct kernel boot.
             (spec.kernel, spec.initrd, spec.cmdline) = (Some(String::new()), Some(String::new()), Some(String::new()));
         }
-        over(&mut spec.uefi_variables, self.uefi_variables);
+        set_if_some(&mut spec.uefi_variables, self.uefi_variables);
         let image = |path: String| if path == "none" { String::new() } else { path };
-        over(&mut spec.cdroms, (!self.cdrom.is_empty()).then(|| self.cdrom.into_iter().map(image).collect()));
-        over(&mut spec.boot_order, (!self.boot_order.is_empty()).then_some(self.boot_order));
+        set_if_some(&mut spec.cdroms, (!self.cdrom.is_empty()).then(|| self.cdrom.into_iter().map(image).collect()));
+        set_if_some(&mut spec.boot_order, (!self.boot_order.is_empty()).then_some(self.boot_order));
         if let Some(options) = &self.smbios {
             options.apply(spec.smbios.get_or_insert_default());
         }
-        over(&mut spec.os, self.os.map(Into::into));
-        over(&mut spec.clock_offset_minutes, self.clock_offset);
-        over(&mut spec.tpm, self.tpm);
-        over(&mut spec.secure_boot, self.secure_boot);
-        over(&mut spec.clipboard, self.clipboard);
-        over(&mut spec.virtio_transitional, self.virtio_transitional);
-        over(&mut spec.kernel, self.kernel);
-        over(&mut spec.initrd, self.initrd);
-        over(&mut spec.cmdline, self.cmdline);
-        over(&mut spec.vcpus, self.vcpus);
-        over(&mut spec.memory_mib, self.memory);
-        over(&mut spec.max_vcpus, self.max_vcpus);
-        over(&mut spec.max_memory_mib, self.max_memory);
-        over(&mut spec.guaranteed_memory_mib, self.guaranteed_memory);
-        over(&mut spec.disks, (!self.disk.is_empty()).then_some(self.disk));
-        over(&mut spec.nics, (!self.nic.is_empty()).then_some(self.nic));
+        set_if_some(&mut spec.os, self.os.map(Into::into));
+        set_if_some(&mut spec.clock_offset_minutes, self.clock_offset);
+        set_if_some(&mut spec.tpm, self.tpm);
+        set_if_some(&mut spec.secure_boot, self.secure_boot);
+        set_if_some(&mut spec.clipboard, self.clipboard);
+        set_if_some(&mut spec.virtio_transitional, self.virtio_transitional);
+        set_if_some(&mut spec.kernel, self.kernel);
+        set_if_some(&mut spec.initrd, self.initrd);
+        set_if_some(&mut spec.cmdline, self.cmdline);
+        set_if_some(&mut spec.vcpus, self.vcpus);
+        set_if_some(&mut spec.memory_mib, self.memory);
+        set_if_some(&mut spec.max_vcpus, self.max_vcpus);
+        set_if_some(&mut spec.max_memory_mib, self.max_memory);
+        set_if_some(&mut spec.guaranteed_memory_mib, self.guaranteed_memory);
+        set_if_some(&mut spec.disks, (!self.disk.is_empty()).then_some(self.disk));
+        set_if_some(&mut spec.nics, (!self.nic.is_empty()).then_some(self.nic));
         self.host_devices.apply(spec);
-        over(&mut spec.highly_available, self.ha);
-        over(&mut spec.release, self.release.map(Into::into));
-        over(&mut spec.pages, self.pages.map(Into::into));
-        over(&mut spec.cpu_policy, self.cpu_policy.map(Into::into));
-        over(&mut spec.numa_nodes, self.numa_nodes);
-        over(&mut spec.on_watchdog, self.on_watchdog.map(Into::into));
-        over(&mut spec.on_panic, self.on_panic.map(Into::into));
+        set_if_some(&mut spec.highly_available, self.ha);
+        set_if_some(&mut spec.release, self.release.map(Into::into));
+        set_if_some(&mut spec.pages, self.pages.map(Into::into));
+        set_if_some(&mut spec.cpu_policy, self.cpu_policy.map(Into::into));
+        set_if_some(&mut spec.numa_nodes, self.numa_nodes);
+        set_if_some(&mut spec.on_watchdog, self.on_watchdog.map(Into::into));
+        set_if_some(&mut spec.on_panic, self.on_panic.map(Into::into));
         self.cpu.apply(&mut spec.cpu);
         self.first_boot.apply(vm, files, &mut spec.first_boot);
         self.migration.apply(&mut spec.migration);
