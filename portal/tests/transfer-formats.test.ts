@@ -176,6 +176,12 @@ test("the envelope's own manifest is used, and one without checksums is reported
   assert.equal(await plan({}), "a raw 4");
 });
 
+test("an empty or undecodable manifest is rejected", async () => {
+  for (const manifest of ["\r\n", Buffer.from("SHA1(b\u00fcro.vmdk)= 01", "latin1")]) {
+    assert.match(await sourceOf({ "vm.ovf": "", "vm.mf": manifest }).then(() => "accepted", textOf), /^The manifest is empty, or/);
+  }
+});
+
 test("qemu-img reads the VMDK of an empty disk, and of a disk above 2 TiB", async () => {
   await writeFile(join(dir, "zero.vmdk"), streamOptimizedVmdk(1 << 20, Readable.from([])));
   sh("truncate -s 1M zero.raw; qemu-img check -f vmdk zero.vmdk; qemu-img compare -f vmdk -F raw zero.vmdk zero.raw");

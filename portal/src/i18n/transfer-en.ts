@@ -98,6 +98,8 @@ export const transferInEnglish = {
     damagedArchive: (name: string, offset: number) => `Cannot import ${name}: the tar header at byte ${offset} is damaged. Copy it again.`,
     sparseArchive: (name: string) => `Cannot import ${name}: the archive has sparse members. Unpack it, and select its files.`,
     noEnvelope: (name: string) => `Cannot import ${name}: the archive contains no .ovf file.`,
+    unreadableManifest:
+      "The manifest is empty, or is not UTF-8 or UTF-16 text. Copy the package again, or select the unpacked files without the .mf.",
     unknownAlgorithm: (name: string, algorithm: string) =>
       `Cannot verify ${name}: the manifest has a checksum of the unknown type “${algorithm}”. Select the unpacked files without the .mf.`,
     wrongChecksum: (name: string, algorithm: string) =>

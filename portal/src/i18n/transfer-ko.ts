@@ -102,6 +102,8 @@ export const transferInKorean: typeof transferInEnglish = {
       `${name} 파일의 ${offset}바이트 위치에 있는 tar 헤더가 손상되어 가져올 수 없습니다. 다시 복사하십시오.`,
     sparseArchive: (name) => `${name} 아카이브에 스파스 파일이 있어 가져올 수 없습니다. 아카이브를 풀고 그 파일들을 선택하십시오.`,
     noEnvelope: (name) => `${name} 아카이브에 .ovf 파일이 없어 가져올 수 없습니다.`,
+    unreadableManifest:
+      "매니페스트가 비어 있거나 UTF-8 또는 UTF-16 텍스트가 아닙니다. 패키지를 다시 복사하거나, 패키지를 풀고 .mf를 제외한 파일들을 선택하십시오.",
     unknownAlgorithm: (name, algorithm) =>
       `매니페스트의 체크섬 형식(${algorithm})을 알 수 없어 ${name} 파일을 검증할 수 없습니다. 패키지를 풀고 .mf를 제외한 파일들을 선택하십시오.`,
     wrongChecksum: (name, algorithm) =>

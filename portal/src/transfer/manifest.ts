@@ -24,7 +24,8 @@ const stripDotPrefix = (path: string) => path.replace(/^(\.\/)+/, "");
 
 /** VMware writes `SHA256(NAME)= HEX`, VirtualBox `SHA1 (NAME) = HEX`, OpenSSL 3 `SHA2-256`, and PowerShell UTF-16. */
 export async function readManifest(content: Blob): Promise<ManifestEntry[]> {
-  const text = await readText(content.slice(0, MANIFEST_MAX_BYTES));
+  const text = await readText(content.slice(0, MANIFEST_MAX_BYTES)).catch(() => "");
+  if (text.trim() === "") throw new TransferError((texts) => texts.unreadableManifest);
   const lines = text.matchAll(/^([^(\r\n]*)\((.*)\)(.*)$/gm);
   return [...lines].map(([, algorithm = "", file = "", checksum = ""]) => ({
     file: stripDotPrefix(file),
